@@ -10,6 +10,8 @@
 pub mod bitrot;
 pub mod geo;
 mod geometry;
+pub mod outcome;
+pub mod path_text;
 mod protocol;
 pub mod quota;
 pub mod rebalance;

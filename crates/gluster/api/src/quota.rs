@@ -44,7 +44,8 @@ pub struct QuotaRecord {
     pub limits: Vec<(Uuid, LimitKind)>,
 }
 
-/// A subcommand of `volume quota` or `volume inode-quota`.
+/// A subcommand of `volume quota` or `volume inode-quota`. Here and in the replies, paths are in the form of
+/// [`crate::path_text`].
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum QuotaCommand {

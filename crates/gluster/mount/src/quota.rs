@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use futures_executor::block_on;
 use futures_util::{StreamExt, stream};
+use gluster_api::path_text;
 use gluster_api::quota::{LimitKind, QuotaFigures, QuotaQuery, QuotaRow};
 use gluster_client::{DirectoryQuota, Errno, QuotaCrawl, Volume};
 use gluster_format::quota::Limit;
@@ -142,7 +143,7 @@ fn answer(volume: &Volume, query: QuotaQuery) -> Result<Vec<QuotaRow>, Errno> {
         }
         QuotaQuery::ByPath(kind, paths) => {
             let find = async |path: &str| {
-                volume.quota().directory(volume.quota().directory_at(path.as_bytes()).await?).await
+                volume.quota().directory(volume.quota().directory_at(&path_text::decode(path)).await?).await
             };
             let row = |path: String| {
                 let found = block_on(find(&path));
@@ -153,7 +154,7 @@ fn answer(volume: &Volume, query: QuotaQuery) -> Result<Vec<QuotaRow>, Errno> {
         QuotaQuery::ByGfid(kind, gfids) => {
             let row = async |gfid: Uuid| match volume.quota().directory(gfid.into_bytes()).await {
                 Ok(found) if found.limit(kind.xattr()).is_some() => {
-                    let path = String::from_utf8_lossy(&volume.quota().path(&found).await).into_owned();
+                    let path = path_text::encode(&volume.quota().path(&found).await);
                     Some((path, Ok(figures(&found, kind))))
                 }
                 // A directory stays recorded after it has been deleted.

@@ -28,7 +28,7 @@ use std::process::ExitCode;
 
 use command_line::Options;
 pub use command_line::command_line;
-use gluster_api::Request;
+use gluster_api::{Request, path_text};
 pub use option_help::option_help;
 use session::{Cli, Failure, usage_error};
 use syntax::{BITROT, GLOBAL, PEER, QUOTA, SNAPSHOT, VOLUME};
@@ -38,7 +38,10 @@ pub type AdoptionCheck = fn() -> Option<String>;
 
 /// The entry point of `gluster`. `args` excludes the program name.
 pub fn gluster(args: Vec<OsString>, adoption_check: AdoptionCheck) -> ExitCode {
-    let words: Vec<String> = args.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+    let words: Vec<String> = args.iter().map(|word| path_text::encode(word.as_encoded_bytes())).collect();
+    if let Err(failure) = check_encoding(&words) {
+        return print_result(Err(failure)).into();
+    }
     let (options, words) = match Options::read(&words) {
         Ok(Some(read)) => read,
         Ok(None) => return ExitCode::SUCCESS,
@@ -46,6 +49,22 @@ pub fn gluster(args: Vec<OsString>, adoption_check: AdoptionCheck) -> ExitCode {
     };
     let gluster = Cli::new(options, adoption_check);
     if words.is_empty() { run_interactive(gluster) } else { run(&gluster, &words) }.into()
+}
+
+/// Refuses an argument that is not UTF-8, unless it is a directory of `volume quota`. Anything else would be
+/// stored under another name.
+fn check_encoding(words: &[String]) -> Result<(), Failure> {
+    let operands: Vec<&str> =
+        words.iter().map(String::as_str).filter(|word| !word.starts_with("--")).collect();
+    let is_quota = syntax::find(&operands).is_ok_and(|(pattern, _)| pattern.starts_with("volume quota"));
+    let is_accepted = |word: &&String| path_text::is_utf8(word) || (is_quota && word.starts_with('/'));
+    match words.iter().find(|word| !is_accepted(word)) {
+        Some(word) => Err(Failure::Refused(format!(
+            "The argument {} is not valid UTF-8. Only the directories of 'volume quota' may have another encoding",
+            path_text::display(word)
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Runs one command, prints its result and returns the exit status.

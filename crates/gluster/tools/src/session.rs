@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::time::Duration;
 
-use control::Client;
-use gluster_api::{Refusal, Request, Response, Volume, control_socket};
+use control::{Client, ControlError};
+use gluster_api::{Refusal, Request, Response, Volume, control_socket, outcome};
 
 use crate::AdoptionCheck;
 use crate::command_line::Options;
@@ -65,19 +65,18 @@ impl Cli {
     /// If `glusterd` is unreachable or does not respond in time.
     pub fn request(&self, request: &Request) -> Result<Response, Failure> {
         let path = control_socket(&self.options.socket);
-        let failed = |error: control::ControlError| match error {
-            control::ControlError::NotRunning { .. } => {
-                Failure::Stdout("Connection failed. Please check if gluster daemon is operational.\n".into())
-            }
-            control::ControlError::Timeout { .. } => Failure::Stdout("Error : Request timed out\n".into()),
-            other => Failure::Refused(other.to_string()),
-        };
-        let mut client = Client::connect(&path, Duration::from_secs(5)).map_err(failed)?;
+        let mut client = Client::connect(&path, Duration::from_secs(5)).map_err(connection_failure)?;
         let _ = client.set_answer_timeout(Some(self.options.timeout.unwrap_or(TIMEOUT)));
-        if self.options.accepts_loss {
-            return client.call(&Request::AcceptingLoss(Box::new(request.clone()))).map_err(failed);
-        }
-        client.call(request).map_err(failed)
+        let response = if self.options.accepts_loss {
+            client.call(&Request::AcceptingLoss(Box::new(request.clone())))
+        } else {
+            client.call(request)
+        };
+        response.map_err(
+            |error| {
+                if request.is_query() { connection_failure(error) } else { command_failure(error) }
+            },
+        )
     }
 
     /// Sends a request that succeeds with an optional remark, or is refused.
@@ -126,6 +125,36 @@ impl Cli {
                 Err(Failure::Cancelled)
             }
         }
+    }
+}
+
+fn connection_failure(error: ControlError) -> Failure {
+    match error {
+        ControlError::NotRunning { .. } => {
+            Failure::Stdout("Connection failed. Please check if gluster daemon is operational.\n".into())
+        }
+        ControlError::Timeout { .. } => Failure::Stdout("Error : Request timed out\n".into()),
+        other => Failure::Refused(other.to_string()),
+    }
+}
+
+/// The failure of a command that was sent. `glusterd` goes on with one whose client has given up.
+fn command_failure(error: ControlError) -> Failure {
+    match error {
+        ControlError::Timeout { .. } => {
+            let advice = "When the command ends, glusterd adds its outcome to cmd_history.log in its log directory, \
+                          normally /var/log/glusterfs";
+            eprintln!("{}", outcome::unknown("glusterd has not answered in time", advice));
+            connection_failure(error)
+        }
+        ControlError::Closed { .. } | ControlError::Transfer { .. } => {
+            let advice = "Start glusterd. Once a majority of the servers is connected, 'gluster volume info' and \
+                          'gluster pool list' show the outcome";
+            Failure::Refused(
+                outcome::unknown(format!("the connection to glusterd was lost ({error})"), advice).0,
+            )
+        }
+        other => connection_failure(other),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Formats responses as XML, byte for byte as GlusterFS 10.3 does.
 
 use gluster_api::rebalance::NodeState;
-use gluster_api::{BrickStatistics, PeerStatus, ProcessRole, ProcessStatus, Volume};
+use gluster_api::{BrickStatistics, PeerStatus, ProcessRole, ProcessStatus, Volume, path_text};
 use gluster_format::statistics::{OPERATIONS, Period};
 use xml_escape::{Style, escape};
 
@@ -33,8 +33,14 @@ pub fn group(name: &'static str, inside: impl IntoIterator<Item = Node>) -> Node
     Node::Group(name, inside.into_iter().collect())
 }
 
+/// XML 1.0 cannot represent most control characters, not even as references, so they are written as `\xNN`.
 fn escaped(text: &str) -> String {
-    escape(text, Style::Text)
+    let is_unfit = |character: char| match character {
+        '\t' | '\n' => false,
+        '\u{fffe}' | '\u{ffff}' => true,
+        _ => character.is_control(),
+    };
+    escape(&path_text::escape(text, is_unfit), Style::Text)
 }
 
 impl Node {

@@ -159,12 +159,21 @@ impl Pool {
         outcome
     }
 
-    fn step(&mut self, change: &Change) -> Result<(), Refusal> {
-        if self.is_handed_back && *change != Change::Adopt {
+    /// # Errors
+    /// If the pool has been handed back.
+    pub fn require_changeable(&self) -> Result<(), Refusal> {
+        if self.is_handed_back {
             return Refusal::new(
                 "The pool has been handed back to GlusterFS's glusterd: start it on each server instead of this one, or take \
                  the pool over again with 'gluster adopt'",
             );
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, change: &Change) -> Result<(), Refusal> {
+        if *change != Change::Adopt {
+            self.require_changeable()?;
         }
         if let Change::AddBricks { volume, .. } | Change::RemoveBricks { volume, .. } = change
             && self.volume(volume).is_ok_and(|volume| volume.thin_arbiter.is_some())

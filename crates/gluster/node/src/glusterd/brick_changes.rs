@@ -7,14 +7,14 @@ mod switching;
 use std::sync::Arc;
 
 use gluster_api::rebalance::{RemovalStep, TaskStatus, aggregate};
-use gluster_api::{Brick, BrickSpec, Refusal, Response, Volume};
+use gluster_api::{Brick, BrickSpec, Refusal, Response, Volume, outcome};
 use gluster_engine::pool::{Change, Pool};
 use uuid::Uuid;
 
 use super::local_server::LocalServer;
 use super::peer_monitor::PeerMonitor;
 use super::peers::{PeerReply, PeerRequest};
-use super::proposer::Proposer;
+use super::proposer::{Checks, Proposer};
 use super::queries::Queries;
 use super::replicas::{DataLoss, ReplicaSafety};
 use super::servers::{Phase, Servers};
@@ -70,6 +70,8 @@ impl BrickChanges {
         }
         self.proposer.check_readable_by_all(pool, &change)?;
         let is_first_replica = !before.is_redundant() && replicas.is_some_and(|replicas| replicas > 1);
+        self.proposer.check_majority(pool)?;
+        let checks = Checks::begin(Some(before));
         brick_directories::with_prepared(
             &self.servers,
             &bricks,
@@ -78,14 +80,15 @@ impl BrickChanges {
             Phase::PreValidation,
             || {
                 self.with_paused_mounts(&name, || {
-                    self.proposer.commit(change).inspect(|()| self.queries.wait_for_new(&name, &bricks))
+                    self.proposer
+                        .commit_checked(change, checks)
+                        .inspect(|()| self.queries.wait_for_new(&name, &bricks))
                 })
             },
         )?;
         if is_first_replica {
             // As in upstream, which considers these threads harmful on a replicated volume.
-            let options = vec![("performance.client-io-threads".to_owned(), "off".to_owned())];
-            self.proposer.commit(Change::Set { volume: name, options })?;
+            self.proposer.set_afterwards(&name, "performance.client-io-threads", "off")?;
         }
         Ok(())
     }
@@ -132,25 +135,36 @@ impl BrickChanges {
                 return Refusal::new("use 'force' option as migration is in progress");
             }
             RemovalStep::Commit => {
-                let check = || self.check_all_drained(volume);
-                check().and_then(|()| self.proposer.check_majority(pool))?;
-                return self
-                    .with_stopped_bricks(volume, &leaving, check, || self.proposer.commit(change))
-                    .map(|()| ended);
+                self.check_all_drained(volume)?;
+                self.proposer.check_majority(pool)?;
+                let checks = Checks::begin(Some(volume));
+                // Look again even if no brick has confirmed its stop: the mounts were not paused before.
+                let commit = || {
+                    self.check_all_drained(volume)?;
+                    self.proposer.commit_checked(change, checks)
+                };
+                return self.with_stopped_bricks(volume, &leaving, || Ok(()), commit).map(|()| ended);
             }
             // `force` is the only way to lower the replica count, so here it does not accept data loss.
             RemovalStep::Force if replicas.is_some_and(|replicas| replicas < volume.geometry.replicas()) => {
-                self.safety
-                    .check_copies(volume, &leaving, loss)
-                    .and_then(|()| self.proposer.check_majority(pool))?;
+                self.safety.check_copies(volume, &leaving, loss)?;
+                self.proposer.check_majority(pool)?;
+                let checks = Checks::begin(Some(volume));
                 let recheck = || self.safety.recheck_copies(volume, &leaving, loss);
                 return self
-                    .with_stopped_bricks(volume, &leaving, recheck, || self.proposer.commit(change))
+                    .with_stopped_bricks(volume, &leaving, recheck, || {
+                        self.proposer.commit_checked(change, checks)
+                    })
                     .map(|()| ended);
             }
             // For whole subvolumes, `force` replaces `start` and means that their files are abandoned.
             RemovalStep::Force => {
-                return self.with_paused_mounts(name, || self.proposer.propose(pool, change)).map(|()| ended);
+                self.proposer.check_readable_by_all(pool, &change)?;
+                self.proposer.check_majority(pool)?;
+                let checks = Checks::begin(Some(volume));
+                return self
+                    .with_paused_mounts(name, || self.proposer.commit_checked(change, checks))
+                    .map(|()| ended);
             }
         };
         self.proposer.propose(pool, change).map(|()| answer)
@@ -166,7 +180,7 @@ impl BrickChanges {
 
     /// Stops the `leaving` bricks, which a command is removing from the volume, and then calls `recheck` and
     /// `commit`. No write can thus reach those bricks between the safety check and the configuration change.
-    /// Restarts the bricks if either call fails. The volume's mounts are paused throughout.
+    /// Restarts the bricks if either call is refused. The volume's mounts are paused throughout.
     fn with_stopped_bricks(
         &self,
         volume: &Volume,
@@ -192,15 +206,20 @@ impl BrickChanges {
             }
         }
         let checked = if stopped.is_empty() { Ok(()) } else { recheck() };
-        checked.and_then(|()| commit()).map_err(|Refusal(mut reason)| {
-            for brick in stopped {
-                let request =
-                    PeerRequest::ResumeBrick { volume: volume.name.clone(), path: brick.path.clone() };
-                if !matches!(self.servers.request(brick.server, request), Ok(PeerReply::Done)) {
-                    reason += &format!(". {brick} was stopped for the check, and has not started again");
-                }
+        let Err(refusal) = checked.and_then(|()| commit()) else { return Ok(()) };
+        // A brick that may still leave must get no more writes.
+        let may_resume = !outcome::is_unknown(&refusal);
+        let mut reason = refusal.0;
+        for brick in stopped {
+            let request = PeerRequest::ResumeBrick { volume: volume.name.clone(), path: brick.path.clone() };
+            if !may_resume || !matches!(self.servers.request(brick.server, request), Ok(PeerReply::Done)) {
+                reason = format!(
+                    "{}. {brick} was stopped for the check. If it stays in the volume, its server starts it again \
+                     after about two minutes, once it reaches a majority",
+                    reason.trim_end_matches('.')
+                );
             }
-            Refusal(reason)
-        })
+        }
+        Refusal::new(reason)
     }
 }

@@ -1,14 +1,14 @@
 //! Prepares the directories of new bricks on their servers.
 
-use gluster_api::Refusal;
+use gluster_api::{Refusal, outcome};
 use gluster_engine::pool::NewBrick;
 use uuid::Uuid;
 
 use super::peers::PeerRequest;
 use super::servers::{Phase, Servers};
 
-/// Prepares the bricks' directories on their servers and calls `commit`. Undoes the preparation on
-/// failure. `step` selects the wording of errors.
+/// Prepares the bricks' directories on their servers and calls `commit`. Undoes the preparation if that is
+/// refused. A server that is not told undoes it when it expires. `step` selects the wording of errors.
 pub fn with_prepared(
     servers: &Servers,
     bricks: &[NewBrick],
@@ -18,19 +18,19 @@ pub fn with_prepared(
     commit: impl FnOnce() -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
     let mut prepared = 0;
-    let outcome = bricks.iter().try_for_each(|brick| {
+    let result = bricks.iter().try_for_each(|brick| {
         let (path, host) = (brick.path.clone(), brick.host.clone());
         let request = PeerRequest::PrepareBrick { path, host, volume_id, force };
         servers.require(brick.server, &brick.host, request, step)?;
         prepared += 1;
         Ok(())
     });
-    let outcome = outcome.and_then(|()| commit());
-    if outcome.is_err() {
-        for brick in &bricks[..prepared] {
+    let result = result.and_then(|()| commit());
+    if result.as_ref().is_err_and(|refusal| !outcome::is_unknown(refusal)) {
+        for brick in bricks[..prepared].iter().rev() {
             let _ = servers
                 .request(brick.server, PeerRequest::ForgetBrick { path: brick.path.clone(), volume_id });
         }
     }
-    outcome
+    result
 }

@@ -119,17 +119,18 @@ fn mark(path: &str, host: &str, volume_id: Uuid, force: bool) -> Result<(), Refu
             }
         }
     }
-    rustix::fs::lsetxattr(path, VOLUME_ID, volume_id.as_bytes(), XattrFlags::empty()).map_err(|error| {
-        Refusal(format!("Failed to set extended attributes {VOLUME_ID}, reason: {}", reason(&error.into())))
+    set_volume_id(path, Some(volume_id)).map_err(|error| {
+        Refusal(format!("Failed to set extended attributes {VOLUME_ID}, reason: {}", reason(&error)))
     })
 }
 
-/// Removes the volume-id xattr from the brick directory `path` if it equals `volume_id`. This undoes
-/// [`prepare`].
-pub fn unmark(path: &str, volume_id: Uuid) {
-    if volume_id_of(path) == Ok(volume_id) {
-        let _ = rustix::fs::lremovexattr(path, VOLUME_ID);
+/// Sets or removes the volume-id xattr of the directory `path`, so that both survive a power cut.
+pub fn set_volume_id(path: &str, volume_id: Option<Uuid>) -> std::io::Result<()> {
+    match volume_id {
+        Some(id) => rustix::fs::lsetxattr(path, VOLUME_ID, id.as_bytes(), XattrFlags::empty())?,
+        None => rustix::fs::lremovexattr(path, VOLUME_ID)?,
     }
+    Path::new(path).ancestors().take(2).try_for_each(|directory| std::fs::File::open(directory)?.sync_all())
 }
 
 /// Whether the volume-id xattr of the directory `path` equals `volume_id`.
@@ -148,12 +149,12 @@ pub fn require_mark(path: &str, volume_id: Uuid, force: bool) -> anyhow::Result<
             force,
             "its directory has no {VOLUME_ID}. Mount its disk, or use 'gluster volume start VOLUME force' if the disk is new"
         );
-        rustix::fs::lsetxattr(path, VOLUME_ID, volume_id.as_bytes(), XattrFlags::empty())?;
+        set_volume_id(path, Some(volume_id))?;
     }
     Ok(())
 }
 
-fn volume_id_of(path: &str) -> Result<Uuid, Errno> {
+pub fn volume_id_of(path: &str) -> Result<Uuid, Errno> {
     let mut value = [0; 16];
     match rustix::fs::lgetxattr(path, VOLUME_ID, &mut value)? {
         16 => Ok(Uuid::from_bytes(value)),

@@ -15,6 +15,7 @@ use super::processes::Processes;
 use super::server_quorum::{self, WithheldBricks};
 use super::store_writer::StoreWriter;
 use super::volfiles::Volfiles;
+use super::{brick_path, expected_mounts};
 
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -66,6 +67,8 @@ impl BrickSupervisor {
         if self.processes.brick(&volume.name, brick).is_some() {
             return Ok(());
         }
+        expected_mounts::require_disk(&brick.host, &brick.path).map_err(io::Error::other)?;
+        brick_path::require_mark(&brick.path, volume.id, false).map_err(io::Error::other)?;
         let pool = self.local.pool();
         let is_shared = implementation == Implementation::Lockstep && multiplexing::is_on(&pool);
         let running =

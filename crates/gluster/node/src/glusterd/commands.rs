@@ -10,6 +10,7 @@ use gluster_engine::pool::Change;
 use super::adoption::Adoption;
 use super::brick_access::BrickSignal;
 use super::brick_changes::{BrickChanges, Expansion};
+use super::consensus::Consensus;
 use super::geo::GeoAdmin;
 use super::healing::Healing;
 use super::identity::IdentityReset;
@@ -32,6 +33,7 @@ use super::{history, holding, roles, server_quorum};
 /// Checks what applies to all requests, and passes each to the job that executes it.
 pub struct Commands {
     pub(super) local: Arc<LocalServer>,
+    pub(super) consensus: Arc<Consensus>,
     pub(super) volfiles: Arc<Volfiles>,
     pub(super) servers: Arc<Servers>,
     pub(super) proposer: Arc<Proposer>,
@@ -58,6 +60,10 @@ impl Commands {
             tracing::info!("{request:?}");
             history::command(pid, &request)
         });
+        if !request.is_query() {
+            // The previous command may have run on another server.
+            self.consensus.refresh();
+        }
         let response = self.execute(request, DataLoss::Refused).unwrap_or_else(|refusal| {
             tracing::info!("refused: {refusal}");
             Response::Refused(refusal)

@@ -6,26 +6,31 @@
 
 #[cfg(test)]
 mod agreement;
+mod catching_up;
+mod proposals;
 mod ready;
 mod recovery;
 #[cfg(test)]
 mod restarts;
 mod storage;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use gluster_api::Refusal;
+use gluster_api::{Refusal, outcome};
 use gluster_engine::pool::{Change, Pool};
 use prost::Message as _;
-use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, Message, MessageType};
+use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use raft::{Config, RawNode, SnapshotStatus, StateRole};
 use serde::{Deserialize, Serialize};
+use threads::Instant;
+use threads::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use uuid::Uuid;
 
+use catching_up::CatchUp;
+pub use proposals::Premise;
+use proposals::{COMMIT_TIMEOUT, Proposals};
 pub use recovery::LogCopy;
 pub use storage::RaftStorage;
 
@@ -38,12 +43,8 @@ const ELECTION_TICKS: usize = 10;
 /// The interval of the leader's heartbeats, in ticks.
 const HEARTBEAT_TICKS: usize = 2;
 
-/// How long a proposal may take to commit before its command fails.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// A proposal that has not committed is sent again after this long, in case it was lost on its way to the
-/// leader. If both copies commit, the second is refused or changes nothing.
-const RESUBMIT_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a command waits for the latest configuration before it uses the one that this server has.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A server's Raft node id: the first half of its UUID, and never 0.
 pub fn raft_id(id: Uuid) -> u64 {
@@ -56,14 +57,22 @@ struct Proposal {
     /// A unique id, by which the proposing server matches the committed entry to its waiting command.
     id: Uuid,
     change: Change,
+    /// The index of the entry that this one must follow. Servers of protocol 0 name none.
+    #[serde(default)]
+    basis: Option<u64>,
+}
+
+/// The part of an entry that holds its [`Proposal`].
+fn payload(entry: &Entry) -> &[u8] {
+    let is_about_members = entry.get_entry_type() == EntryType::EntryConfChangeV2;
+    if is_about_members || entry.data.is_empty() { &entry.context } else { &entry.data }
 }
 
 impl Proposal {
     /// Decodes the configuration change in a Raft log entry. Returns `None` for the empty entry that a new
     /// leader appends.
     fn decode(entry: &Entry) -> Option<Self> {
-        let is_about_members = entry.get_entry_type() == EntryType::EntryConfChangeV2;
-        let bytes = if is_about_members || entry.data.is_empty() { &entry.context } else { &entry.data };
+        let bytes = payload(entry);
         if bytes.is_empty() {
             return None;
         }
@@ -77,9 +86,13 @@ impl Proposal {
     }
 }
 
+/// The channel on which a command waits for the Raft thread.
+type Reply = Sender<Result<(), Refusal>>;
+
 /// An input to the Raft thread.
 enum Event {
-    Propose(Change, SyncSender<Result<(), Refusal>>),
+    Propose(Change, Option<Premise>, Reply),
+    CatchUp(Duration, Reply),
     Message(Box<Message>),
     Sent {
         to: u64,
@@ -87,8 +100,8 @@ enum Event {
         was_snapshot: bool,
     },
     /// Replaces this server's log, when it joins or leaves a pool.
-    ReplaceLog(Box<RaftStorage>, SyncSender<()>),
-    Copy(SyncSender<LogCopy>),
+    ReplaceLog(Box<RaftStorage>, Sender<()>),
+    Copy(Sender<LogCopy>),
     End,
 }
 
@@ -122,7 +135,6 @@ pub trait RaftHost: Send + 'static {
 }
 
 /// A handle to the thread with which `glusterd` replicates the trusted pool's configuration through Raft.
-#[derive(Debug)]
 pub struct Consensus {
     events: Sender<Event>,
     has_leader: Arc<AtomicBool>,
@@ -141,16 +153,12 @@ impl RaftThread {
     /// Applies the committed part of the stored log, reports the result to `host`, and starts the thread.
     pub fn start(self, host: impl RaftHost) {
         let Self { node, inbox, has_leader, is_member } = self;
-        let mut driver =
-            RaftDriver { node, pending: HashMap::new(), host: Box::new(host), has_leader, is_member };
+        let mut driver = RaftDriver::new(node, Box::new(host), has_leader, is_member);
         // Apply all committed entries before serving anything, so that no component acts on an outdated
         // configuration.
-        driver.process_ready();
+        driver.work(Instant::now());
         driver.publish(Vec::new());
-        std::thread::Builder::new()
-            .name("consensus".into())
-            .spawn(move || driver.run(&inbox))
-            .expect("cannot start the Raft thread");
+        threads::spawn_named("consensus", move || driver.run(&inbox)).expect("cannot start the Raft thread");
     }
 }
 
@@ -167,11 +175,53 @@ impl Consensus {
     /// Proposes a change and blocks until this server has applied it.
     ///
     /// # Errors
-    /// If the change is refused, or does not commit in time. A change that timed out can still commit later.
+    /// If the change is refused, or does not commit in time. It then never takes effect, unless
+    /// [`outcome::is_unknown`] holds for the error.
     pub fn propose(&self, change: Change) -> Result<(), Refusal> {
-        let (reply, outcome) = sync_channel(1);
-        let _ = self.events.send(Event::Propose(change, reply));
-        outcome.recv().unwrap_or_else(|_| Refusal::new("glusterd is shutting down"))
+        self.propose_if(change, None)
+    }
+
+    /// Like [`Self::propose`], but the change takes effect only on a configuration that satisfies the `premise`.
+    pub fn propose_if(&self, change: Change, premise: Option<Premise>) -> Result<(), Refusal> {
+        // A change that is sent into a pool without a majority stays in doubt until that returns.
+        self.catch_up()?;
+        let (reply, result) = channel();
+        let _ = self.events.send(Event::Propose(change, premise, reply));
+        result.recv().unwrap_or_else(|_| {
+            let advice = "After its start, 'gluster volume info' and 'gluster pool list' show the outcome";
+            Err(outcome::unknown("glusterd is shutting down", advice))
+        })
+    }
+
+    /// Waits until this server has applied every change that is committed.
+    ///
+    /// # Errors
+    /// If the pool cannot be changed from here now.
+    pub fn catch_up(&self) -> Result<(), Refusal> {
+        self.catch_up_within(COMMIT_TIMEOUT)
+    }
+
+    /// Catches up if that is possible without much delay.
+    pub fn refresh(&self) {
+        if self.has_leader() {
+            let _ = self.catch_up_within(REFRESH_TIMEOUT);
+        }
+    }
+
+    fn catch_up_within(&self, timeout: Duration) -> Result<(), Refusal> {
+        let (reply, result) = channel();
+        let _ = self.events.send(Event::CatchUp(timeout, reply));
+        result.recv().unwrap_or_else(|_| Refusal::new("glusterd is shutting down"))
+    }
+
+    /// Commits a change without effect. Every change that any server has submitted before is then either applied
+    /// here, or will never take effect.
+    ///
+    /// # Errors
+    /// If the pool cannot be changed from here now.
+    pub fn settle(&self, pool: &Pool) -> Result<(), Refusal> {
+        let confirmed = pool.peers.iter().map(|peer| peer.id).collect();
+        self.propose(Change::RaiseProtocol { protocol: 0, confirmed })
     }
 
     /// Passes a Raft message from another server to the thread.
@@ -192,14 +242,14 @@ impl Consensus {
 
     /// Replaces this server's log, and waits until the new one is in use.
     pub fn replace_log(&self, storage: RaftStorage) {
-        let (reply, done) = sync_channel(1);
+        let (reply, done) = channel();
         let _ = self.events.send(Event::ReplaceLog(Box::new(storage), reply));
         let _ = done.recv();
     }
 
     /// A copy of this server's log, or `None` if it is not a voter.
     pub fn copy_log(&self) -> Option<LogCopy> {
-        let (reply, copy) = sync_channel(1);
+        let (reply, copy) = channel();
         let _ = self.events.send(Event::Copy(reply));
         copy.recv().ok()
     }
@@ -218,18 +268,11 @@ impl Consensus {
     }
 }
 
-/// A configuration change that was proposed to Raft and whose result a command is waiting for.
-struct PendingProposal {
-    change: Change,
-    proposed_at: Instant,
-    submitted_at: Instant,
-    reply: SyncSender<Result<(), Refusal>>,
-}
-
 /// The state of the Raft thread.
 struct RaftDriver {
     node: RawNode<RaftStorage>,
-    pending: HashMap<Uuid, PendingProposal>,
+    proposals: Proposals,
+    catch_ups: Vec<CatchUp>,
     host: Box<dyn RaftHost>,
     has_leader: Arc<AtomicBool>,
     is_member: Arc<AtomicBool>,
@@ -256,13 +299,21 @@ fn new_raw_node(storage: RaftStorage) -> Result<RawNode<RaftStorage>, raft::Erro
 }
 
 impl RaftDriver {
+    fn new(
+        node: RawNode<RaftStorage>,
+        host: Box<dyn RaftHost>,
+        has_leader: Arc<AtomicBool>,
+        is_member: Arc<AtomicBool>,
+    ) -> Self {
+        Self { node, proposals: Proposals::default(), catch_ups: Vec::new(), host, has_leader, is_member }
+    }
+
     fn run(mut self, inbox: &Receiver<Event>) {
-        self.has_leader.store(self.node.raft.leader_id != 0, Ordering::Release);
         let mut tick = Instant::now() + TICK;
         loop {
             // The leader of a single-server pool sends no heartbeats, so it needs no ticks.
             let is_idle = self.node.store().is_alone() && self.node.raft.state == StateRole::Leader;
-            let event = if is_idle && self.pending.is_empty() {
+            let event = if is_idle && self.proposals.is_empty() && self.catch_ups.is_empty() {
                 inbox.recv().map_err(|_| RecvTimeoutError::Disconnected)
             } else {
                 inbox.recv_timeout(tick.saturating_duration_since(Instant::now()))
@@ -274,29 +325,48 @@ impl RaftDriver {
             }
             let now = Instant::now();
             if now >= tick {
-                self.node.tick();
-                self.check_pending(now);
+                self.tick();
                 tick = now + TICK;
             }
-            self.process_ready();
+            self.work(now);
+        }
+    }
+
+    fn tick(&mut self) {
+        // The library would draw the timeout from a generator that a simulation cannot seed.
+        if self.node.raft.election_elapsed == 0 {
+            let extra = threads::random() as usize % ELECTION_TICKS;
+            self.node.raft.set_randomized_election_timeout(ELECTION_TICKS + extra);
+        }
+        self.node.tick();
+    }
+
+    /// Does all that is possible before the next event.
+    fn work(&mut self, now: Instant) {
+        loop {
+            self.process_ready(now);
             self.has_leader.store(self.node.raft.leader_id != 0, Ordering::Release);
+            self.advance_catch_ups(now);
+            self.advance_proposals(now);
+            if !self.node.has_ready() {
+                return;
+            }
         }
     }
 
     fn handle_event(&mut self, event: Event, now: Instant) {
         match event {
-            Event::Propose(_, reply) if !self.node.store().is_member() => {
+            Event::Propose(.., reply) | Event::CatchUp(_, reply) if !self.node.store().is_member() => {
                 let _ = reply.send(Refusal::new(
                     "These volumes belong to GlusterFS's glusterd, and are only served here. When all servers of the pool run \
                      this glusterd, 'gluster adopt' on one of them takes the pool over",
                 ));
             }
-            Event::Propose(change, reply) => {
-                let id = Uuid::new_v4();
-                self.pending
-                    .insert(id, PendingProposal { change, proposed_at: now, submitted_at: now, reply });
-                self.submit(id, now);
-            }
+            Event::Propose(change, premise, reply) => self.proposals.add(change, premise, reply, now),
+            Event::CatchUp(timeout, reply) => self.catch_ups.push(CatchUp::new(reply, now + timeout)),
+            Event::Message(message)
+                if message.get_msg_type() == MessageType::MsgPropose
+                    && message.entries.iter().any(|entry| self.is_overtaken(entry)) => {}
             // The leader assumes entries that this server has lost with its log. The library would panic.
             Event::Message(message)
                 if message.get_msg_type() == MessageType::MsgHeartbeat
@@ -319,6 +389,7 @@ impl RaftDriver {
             Event::ReplaceLog(storage, reply) => {
                 match new_raw_node(*storage) {
                     Ok(node) => {
+                        self.proposals.lose_track();
                         self.node = node;
                         self.persist();
                     }
@@ -339,71 +410,5 @@ impl RaftDriver {
         self.is_member.store(storage.is_member(), Ordering::Release);
         let (pool, is_replicated) = (Arc::clone(storage.pool()), storage.is_member());
         self.host.changed(Committed { pool, changes, is_replicated });
-    }
-
-    /// Submits a pending proposal to Raft, which forwards it to the leader. Without a leader it is dropped,
-    /// and retried later.
-    fn submit(&mut self, id: Uuid, now: Instant) {
-        let Some(waiting) = self.pending.get_mut(&id) else { return };
-        waiting.submitted_at = now;
-        let proposal = Proposal { id, change: waiting.change.clone() };
-        let bytes = serde_json::to_vec(&proposal).expect("a proposal always serializes");
-        let members = |kind: ConfChangeType, peer| {
-            let single = ConfChangeSingle { change_type: kind.into(), node_id: raft_id(peer) };
-            ConfChangeV2 { changes: vec![single], ..ConfChangeV2::default() }
-        };
-        let outcome = match &waiting.change {
-            Change::AddPeer(peer) => {
-                self.node.propose_conf_change(bytes, members(ConfChangeType::AddNode, peer.id))
-            }
-            Change::RemovePeer { peer, .. } => {
-                self.node.propose_conf_change(bytes, members(ConfChangeType::RemoveNode, *peer))
-            }
-            // Servers of protocol 0 ignore the context of an ordinary entry. So one that has just joined can
-            // follow the log, and a pool that has used nothing new can go back to their release.
-            Change::RaiseProtocol { .. } => self.node.propose(bytes, Vec::new()),
-            _ => self.node.propose(Vec::new(), bytes),
-        };
-        if outcome.is_err() {
-            tracing::debug!("the proposal was dropped: no leader accepts it");
-        }
-    }
-
-    /// Resubmits proposals that may have been lost, and fails those that have timed out.
-    fn check_pending(&mut self, now: Instant) {
-        let has_leader = self.node.raft.leader_id != 0;
-        let late: Vec<Uuid> = self
-            .pending
-            .iter()
-            .filter(|(_, waiting)| now - waiting.proposed_at > COMMIT_TIMEOUT)
-            .map(|(id, _)| *id)
-            .collect();
-        for id in late {
-            if let Some(waiting) = self.pending.remove(&id) {
-                let _ = waiting.reply.send(Err(self.no_majority()));
-            }
-        }
-        let again: Vec<Uuid> = self
-            .pending
-            .iter()
-            .filter(|(_, waiting)| has_leader && now - waiting.submitted_at > RESUBMIT_INTERVAL)
-            .map(|(id, _)| *id)
-            .collect();
-        for id in again {
-            self.submit(id, now);
-        }
-    }
-
-    fn no_majority(&self) -> Refusal {
-        let servers = self.node.store().voters().len();
-        let state = match self.node.raft.state {
-            StateRole::Leader => "too few of them have answered",
-            _ if self.node.raft.leader_id != 0 => "the leader has not answered",
-            _ => "no majority of them can be reached from here",
-        };
-        Refusal(format!(
-            "The configuration cannot be changed now: the pool has {servers} servers, and {state}. Volumes are still served. \
-             'gluster pool list' shows which servers are down."
-        ))
     }
 }

@@ -76,6 +76,7 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     let _registration = observe::serve(observe::Program::Glusterd, "", move || jobs.reporter.report());
     spawn("peer-monitor", move || jobs.peer_monitor.run())?;
     spawn("protocol", move || jobs.protocol.follow_upgrades())?;
+    spawn("provisional", move || jobs.provisional.supervise())?;
     spawn("server-quorum", move || jobs.bricks.enforce_server_quorum())?;
     let listeners = vec![Listener::Tcp(port), Listener::Unix(local)];
     let server = Arc::new(Server::new(jobs.service, listeners)?);

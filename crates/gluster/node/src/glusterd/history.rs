@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use gluster_api::{Request, Response};
+use gluster_api::{Request, Response, outcome};
 use jiff::Timestamp;
 
 /// The most that is read of a caller's command line.
@@ -35,6 +35,9 @@ fn words(line: &str) -> Option<String> {
 /// If the file cannot be written.
 pub fn record(logs: &Path, command: &str, response: &Response) -> io::Result<()> {
     let entry = match response {
+        Response::Refused(refusal) if outcome::is_unknown(refusal) => {
+            format!("{command} : UNKNOWN : {refusal}")
+        }
         Response::Refused(refusal) => format!("{command} : FAILED : {refusal}"),
         _ => format!("{command} : SUCCESS"),
     };

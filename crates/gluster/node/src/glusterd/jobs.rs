@@ -27,6 +27,7 @@ use super::pool_protocol::PoolProtocol;
 use super::pool_secret::PoolSecret;
 use super::processes::Processes;
 use super::proposer::Proposer;
+use super::provisional::Provisional;
 use super::queries::Queries;
 use super::quota_admin::QuotaAdmin;
 use super::quota_processes::QuotaProcesses;
@@ -65,6 +66,7 @@ pub struct Jobs {
     pub quota: Arc<QuotaProcesses>,
     pub scrubbing: Arc<Scrubbing>,
     pub bricks: Arc<BrickSupervisor>,
+    pub provisional: Arc<Provisional>,
     pub snapshots: Arc<Housekeeping>,
     pub snapshot_watch: Arc<SnapshotWatch>,
     pub geo: Arc<GeoSupervisor>,
@@ -146,6 +148,7 @@ impl Jobs {
             quota,
             scrubbing,
             bricks,
+            provisional,
             ..
         } = own;
         let raft_host = DaemonHost { local, raft_transport, peer_monitor: peer_monitor.clone() };
@@ -163,6 +166,7 @@ impl Jobs {
             quota,
             scrubbing,
             bricks,
+            provisional,
             snapshots,
             snapshot_watch,
             geo,
@@ -193,6 +197,7 @@ struct LocalJobs {
     inspector: Arc<Inspector>,
     marker: Arc<HealMarker>,
     bricks: Arc<BrickSupervisor>,
+    provisional: Arc<Provisional>,
     snapshot_serving: Arc<SnapshotServing>,
     snapshot_daemons: Arc<SnapshotDaemons>,
     snapshot_participant: Arc<Participant>,
@@ -234,6 +239,7 @@ impl LocalJobs {
             multiplexer.clone(),
             marker.clone(),
         ));
+        let provisional = Arc::new(Provisional::new(local.clone(), consensus.clone(), bricks.clone())?);
         let geo = Arc::new(GeoParticipant::new(local.clone(), processes.clone()));
         let snapshot_serving = Arc::new(SnapshotServing::new(local.clone(), processes.clone()));
         let snapshot_daemons = Arc::new(SnapshotDaemons::new(local.clone(), processes.clone()));
@@ -263,6 +269,7 @@ impl LocalJobs {
             inspector,
             marker,
             bricks,
+            provisional,
             snapshot_serving,
             snapshot_daemons,
             snapshot_participant,
@@ -291,6 +298,7 @@ impl LocalJobs {
             multiplexer: self.multiplexer.clone(),
             inspector: self.inspector.clone(),
             bricks: self.bricks.clone(),
+            provisional: self.provisional.clone(),
             scrubbing: self.scrubbing.clone(),
             snapshots: self.snapshot_participant.clone(),
             geo: self.geo.clone(),
@@ -319,6 +327,7 @@ impl LocalJobs {
             multiplexer: self.multiplexer.clone(),
             marker: self.marker.clone(),
             bricks: self.bricks.clone(),
+            provisional: self.provisional.clone(),
             snapshots: self.snapshot_serving.clone(),
             snapshot_daemons: self.snapshot_daemons.clone(),
             starter,
@@ -397,6 +406,7 @@ impl LocalJobs {
         };
         Commands {
             local: local.clone(),
+            consensus: self.consensus.clone(),
             volfiles: self.volfiles.clone(),
             servers,
             proposer,

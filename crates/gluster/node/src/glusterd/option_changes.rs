@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gluster_api::quota::{DEEM_STATFS, INODE_QUOTA, QUOTA};
-use gluster_api::{Refusal, Response};
+use gluster_api::{Refusal, Response, outcome};
 use gluster_conf::findings::{self, Component, Finding};
 use gluster_conf::options::{self, OP_VERSION, OP_VERSION_10};
 use gluster_engine::pool::{Change, Pool, check_disperse_option};
@@ -144,7 +144,11 @@ impl OptionChanges {
         if let (Change::Set { .. }, Some(needed)) =
             (&change, needed.filter(|needed| *needed > pool.op_version()))
         {
+            self.proposer.check_readable_by_all(pool, &change)?;
             self.proposer.propose(pool, Change::RaiseOpVersion(needed))?;
+            let done = format!("the pool's op-version is {needed} now");
+            self.proposer.commit(change).map_err(|failure| outcome::partial(done, &failure))?;
+            return Ok(Response::Done { remark: None });
         }
         self.proposer.propose(pool, change).map(|()| Response::Done { remark: None })
     }

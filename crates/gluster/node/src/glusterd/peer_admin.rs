@@ -2,21 +2,29 @@
 
 mod readmission;
 
+use std::io::ErrorKind;
 use std::sync::Arc;
+use std::time::Duration;
 
-use gluster_api::{PEER_IN_CLUSTER, PeerStatus, Refusal};
+use gluster_api::{PEER_IN_CLUSTER, PeerStatus, Refusal, outcome};
 use gluster_engine::pool::{Change, Peer};
+use threads::Instant;
 use uuid::Uuid;
 
 use super::consensus::Consensus;
 use super::local_server::LocalServer;
 use super::membership::Membership;
 use super::peer_client::PeerClient;
-use super::peers::{self, Invitation, InvitationReply, PeerRequest};
+use super::peers::{self, Invitation, InvitationReply, PeerReply, PeerRequest};
 use super::pool_secret::PoolSecret;
 use super::proposer::Proposer;
 use super::servers::Servers;
 use super::{resolve, takeover};
+
+/// How long `peer probe` waits for the new server to store the pool's configuration.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+const JOIN_POLL: Duration = Duration::from_millis(50);
 
 /// Adds other servers to this server's pool, and removes them.
 pub struct PeerAdmin {
@@ -75,7 +83,7 @@ impl PeerAdmin {
             tracing::info!("{host} does not answer a probe: {error}");
             Refusal(match error.kind() {
                 _ if tls::Error::within(&error).is_some() => format!("{host}: {error}"),
-                std::io::ErrorKind::InvalidData => format!(
+                ErrorKind::InvalidData => format!(
                     "{host} is served by another glusterd: pools of Lockstep and GlusterFS servers are not supported"
                 ),
                 _ => "Probe returned with Transport endpoint is not connected".into(),
@@ -97,11 +105,12 @@ impl PeerAdmin {
             }
             InvitationReply::Joined { id, caller } => {
                 self.client.record_address(id, *address);
-                let outcome = self.add_peer(id, host, caller);
-                if outcome.is_err() {
+                let added = self.add_peer(id, host, caller);
+                // A server that may become a voter must keep the pool's secret.
+                if added.as_ref().is_err_and(|refusal| !outcome::is_unknown(refusal)) {
                     let _ = self.servers.request(id, PeerRequest::Leave);
                 }
-                outcome.map(|()| None)
+                added.and_then(|()| self.await_member(id, host)).map(|()| None)
             }
         }
     }
@@ -109,9 +118,31 @@ impl PeerAdmin {
     fn add_peer(&self, id: Uuid, host: &str, caller: String) -> Result<(), Refusal> {
         // The first server of a pool learns its own name from the first server that joins.
         if self.local.pool().peer(self.local.id).is_some_and(|peer| peer.names.is_empty()) {
-            self.consensus.propose(Change::NamePeer { peer: self.local.id, name: caller })?;
+            self.consensus
+                .propose(Change::NamePeer { peer: self.local.id, name: caller })
+                .map_err(outcome::of_preparation)?;
         }
         self.proposer.admit(Peer { id, names: vec![host.to_owned()] })
+    }
+
+    /// Waits until a new server has stored the pool's log. Before that, it would forget the pool in a restart.
+    fn await_member(&self, id: Uuid, host: &str) -> Result<(), Refusal> {
+        let until = Instant::now() + JOIN_TIMEOUT;
+        while Instant::now() < until {
+            match self.servers.request(id, PeerRequest::Log) {
+                Ok(PeerReply::Log(_)) => return Ok(()),
+                // The first release closes the connection on this request.
+                Err(error)
+                    if error.kind() == ErrorKind::UnexpectedEof && self.local.pool().protocol() == 0 =>
+                {
+                    return Ok(());
+                }
+                _ => threads::sleep(JOIN_POLL),
+            }
+        }
+        let failure =
+            Refusal(format!("it has not stored the configuration. Run 'gluster peer probe {host}' again"));
+        Err(outcome::partial(format!("the pool lists {host}"), &failure))
     }
 
     /// `peer detach`: removes a server from the pool and tells it so.

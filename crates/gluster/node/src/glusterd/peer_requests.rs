@@ -1,6 +1,5 @@
 //! Handles the requests that servers of the pool, including this one, send to this server.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,7 +7,6 @@ use gluster_api::Refusal;
 use gluster_engine::pool::PROTOCOL;
 
 use super::brick_access::BrickAccess;
-use super::brick_path;
 use super::brick_supervisor::BrickSupervisor;
 use super::consensus::Consensus;
 use super::geo::GeoParticipant;
@@ -18,6 +16,7 @@ use super::multiplexing::Multiplexer;
 use super::peer_monitor::PeerMonitor;
 use super::peers::{PeerReply, PeerRequest};
 use super::processes::Processes;
+use super::provisional::Provisional;
 use super::rebalance_processes::RebalanceProcesses;
 use super::replicas::{self, Inspector};
 use super::scrubbing::Scrubbing;
@@ -25,6 +24,7 @@ use super::self_heal_daemon::SelfHealDaemon;
 use super::snapshots::{self, Participant};
 use super::store_writer::StoreWriter;
 use super::watchers::Watchers;
+use super::{brick_path, expected_mounts};
 
 /// How long to wait for this server to apply a change that the requesting server has already applied.
 const LAG_MAX: Duration = Duration::from_secs(3);
@@ -45,6 +45,7 @@ pub struct PeerRequests {
     pub(super) multiplexer: Arc<Multiplexer>,
     pub(super) inspector: Arc<Inspector>,
     pub(super) bricks: Arc<BrickSupervisor>,
+    pub(super) provisional: Arc<Provisional>,
     pub(super) scrubbing: Arc<Scrubbing>,
     pub(super) snapshots: Arc<Participant>,
     pub(super) geo: Arc<GeoParticipant>,
@@ -74,16 +75,10 @@ impl PeerRequests {
                 PeerReply::Bricks(self.peer_monitor.local_down_bricks(&self.local.pool()))
             }
             PeerRequest::PrepareBrick { path, host, volume_id, force } => {
-                let directory = self.local.settings.directory.to_string_lossy();
-                if Path::new(&path).starts_with(&*directory) {
-                    return PeerReply::Refused(Refusal(
-                        "Brick isn't allowed to be created inside glusterd's working directory.".into(),
-                    ));
-                }
-                done(brick_path::prepare(&path, &host, volume_id, force))
+                done(self.provisional.prepare(&path, &host, volume_id, force))
             }
             PeerRequest::ForgetBrick { path, volume_id } => {
-                brick_path::unmark(&path, volume_id);
+                self.provisional.forget(&path, volume_id);
                 PeerReply::Done
             }
             PeerRequest::CheckBricks { volume } => {
@@ -94,6 +89,9 @@ impl PeerRequests {
                     let ready =
                         self.local.bricks(volume).try_for_each(|brick| snapshots::make_ready(volume, brick));
                     ready.map_err(|error| Refusal(format!("{error:#}")))?;
+                    for brick in self.local.bricks(volume) {
+                        expected_mounts::require_disk(&brick.host, &brick.path)?;
+                    }
                     brick_path::check_marks(volume, self.local.id)?;
                     self.local.bricks(volume).try_for_each(brick_path::check_internal_directories)
                 }))
@@ -155,8 +153,8 @@ impl PeerRequests {
             PeerRequest::CheckHandBack => {
                 done(self.multiplexer.check_for_hand_back().and_then(|()| self.geo.check_for_hand_back()))
             }
-            PeerRequest::FenceBrick { volume, path } => done(self.bricks.set_fence(&volume, &path, true)),
-            PeerRequest::ResumeBrick { volume, path } => done(self.bricks.set_fence(&volume, &path, false)),
+            PeerRequest::FenceBrick { volume, path } => done(self.provisional.fence(&volume, &path)),
+            PeerRequest::ResumeBrick { volume, path } => done(self.provisional.resume(&volume, &path)),
             PeerRequest::PauseMounts { volume } => {
                 self.watchers.pause_mounts(&volume);
                 PeerReply::Done
@@ -170,6 +168,8 @@ impl PeerRequests {
                 PeerReply::Log,
             ),
             PeerRequest::StopBrick { volume, path } => {
+                self.consensus.refresh();
+                self.provisional.keep_stopped(&volume, &path);
                 let pool = self.local.pool();
                 if let Ok(brick) = pool.volume(&volume).and_then(|volume| self.local.brick(volume, &path)) {
                     self.processes.stop_brick(&volume, brick);

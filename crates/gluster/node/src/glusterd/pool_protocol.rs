@@ -4,7 +4,7 @@ use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gluster_api::Refusal;
+use gluster_api::{Refusal, outcome};
 use gluster_engine::pool::{Change, PROTOCOL, Peer};
 use threads::Instant;
 use uuid::Uuid;
@@ -65,19 +65,18 @@ impl PoolProtocol {
                 ));
             }
         }
-        self.consensus.propose(Change::RaiseProtocol { protocol: needed, confirmed })
+        let raised = self.consensus.propose(Change::RaiseProtocol { protocol: needed, confirmed });
+        raised.map_err(outcome::of_preparation)
     }
 
-    /// Refuses a server that wants to join and could not follow the pool.
-    pub fn check_newcomer(&self, peer: &Peer) -> Result<(), Refusal> {
+    /// Returns the protocol of a server that wants to join, or refuses it if it could not follow the pool.
+    pub fn check_newcomer(&self, peer: &Peer) -> Result<u32, Refusal> {
         let needed = self.local.pool().required_protocol;
-        if needed == 0 {
-            return Ok(());
+        let reply = self.servers.request(peer.id, PeerRequest::Protocol);
+        if let Some(objection) = objection(&reply, needed).filter(|_| needed > 0) {
+            return Refusal::new(format!("{} {objection}", peer.name()));
         }
-        match objection(&self.servers.request(peer.id, PeerRequest::Protocol), needed) {
-            Some(objection) => Refusal::new(format!("{} {objection}", peer.name())),
-            None => Ok(()),
-        }
+        Ok(if let Ok(PeerReply::Protocol(protocol)) = reply { protocol } else { 0 })
     }
 
     /// Whether the pool could have a higher protocol. A server that is alone does not raise it unasked, so that

@@ -198,19 +198,24 @@ impl Queries {
         Ok(())
     }
 
-    /// Waits until `is_done` holds for every brick on the reachable servers, or until `SETTLE_TIMEOUT`.
-    pub fn wait_for(&self, name: &str, is_done: impl Fn(&ProcessStatus) -> bool) {
+    /// The volume's bricks on the reachable servers whose process `matches`.
+    fn bricks_that(&self, name: &str, matches: impl Fn(&ProcessStatus) -> bool) -> Vec<String> {
+        let processes = self.local.pool().volume(name).map(|volume| self.processes_of(volume, false));
+        let brick = |process: &ProcessStatus| match &process.role {
+            ProcessRole::Brick(brick) if matches(process) => Some(brick.to_string()),
+            _ => None,
+        };
+        processes.unwrap_or_default().iter().filter_map(brick).collect()
+    }
+
+    /// Waits until `is_done` holds for every brick on the reachable servers, or until `SETTLE_TIMEOUT`. Returns the
+    /// bricks for which it does not.
+    pub fn wait_for(&self, name: &str, is_done: impl Fn(&ProcessStatus) -> bool) -> Vec<String> {
         let until = Instant::now() + SETTLE_TIMEOUT;
-        while Instant::now() < until {
-            let Ok(processes) = self.local.pool().volume(name).map(|volume| self.processes_of(volume, false))
-            else {
-                return;
-            };
-            if processes
-                .iter()
-                .all(|process| !matches!(process.role, ProcessRole::Brick(_)) || is_done(process))
-            {
-                return;
+        loop {
+            let late = self.bricks_that(name, |process| !is_done(process));
+            if late.is_empty() || Instant::now() >= until {
+                return late;
             }
             std::thread::sleep(POLL);
         }

@@ -6,7 +6,7 @@ use std::process::{Output, Stdio};
 use std::sync::Arc;
 
 use gluster_api::quota::{LimitKind, QuotaCommand, QuotaFigures, QuotaListing, QuotaQuery, QuotaRow};
-use gluster_api::{Refusal, Response, Volume};
+use gluster_api::{Refusal, Response, Volume, outcome, path_text};
 use gluster_conf::options;
 use gluster_engine::pool::{Change, Pool, QuotaChange};
 use rustix::io::Errno;
@@ -54,31 +54,53 @@ impl QuotaAdmin {
             // A directory is recorded before it gets a limit and after it has lost it, so every limit is listed.
             QuotaCommand::Limit { kind, path, hard, soft_percent } => {
                 let found = self.find_directory(volume, kind, &path)?;
-                propose(QuotaChange::AddLimit(found.gfid, kind))?;
+                propose(QuotaChange::AddLimit(found.gfid, kind)).map_err(outcome::of_preparation)?;
                 let soft = soft_percent.or(found.limit.map(|(_, soft)| soft)).unwrap_or(DEFAULT_SOFT_LIMIT);
-                self.query(volume, &QuotaQuery::SetLimit(kind, found.gfid, Some((hard, soft))))?.map_err(
-                    |errno| {
-                        Refusal(format!(
-                            "setxattr of {} failed on {path}. Reason : {}",
-                            kind.xattr(),
-                            describe(errno)
-                        ))
-                    },
-                )?;
+                let step = format!("setxattr of {} failed on {}", kind.xattr(), path_text::display(&path));
+                self.set_limit(volume, kind, found.gfid, Some((hard, soft)), &step)?;
             }
             QuotaCommand::Remove { kind, path } => {
                 let found = self.find_directory(volume, kind, &path)?;
-                let failed = |errno: i32| {
-                    Refusal(format!("removexattr failed on {path}. Reason : {}", describe(errno)))
-                };
-                found.limit.ok_or_else(|| failed(Errno::NODATA.raw_os_error()))?;
+                let step = format!("removexattr failed on {}", path_text::display(&path));
+                if found.limit.is_none() {
+                    return Refusal::new(format!(
+                        "{step}. Reason : {}",
+                        describe(Errno::NODATA.raw_os_error())
+                    ));
+                }
                 // This normally changes nothing, but fails in time if the pool cannot be changed.
-                propose(QuotaChange::AddLimit(found.gfid, kind))?;
-                self.query(volume, &QuotaQuery::SetLimit(kind, found.gfid, None))?.map_err(failed)?;
-                propose(QuotaChange::RemoveLimit(found.gfid, kind))?;
+                propose(QuotaChange::AddLimit(found.gfid, kind)).map_err(outcome::of_preparation)?;
+                self.set_limit(volume, kind, found.gfid, None, &step)?;
+                // The limit is gone, and a recorded directory without one is not listed.
+                if let Err(refusal) = propose(QuotaChange::RemoveLimit(found.gfid, kind)) {
+                    tracing::info!("the directory {} stays in quota.conf: {refusal}", found.gfid);
+                }
             }
         }
         Ok(Response::Done { remark: None })
+    }
+
+    /// Sets or removes a directory's limit on all bricks. `step` begins the message of a failure.
+    fn set_limit(
+        &self,
+        volume: &Volume,
+        kind: LimitKind,
+        gfid: Uuid,
+        limit: Option<(i64, i64)>,
+        step: &str,
+    ) -> Result<(), Refusal> {
+        let reason = match self.query(volume, &QuotaQuery::SetLimit(kind, gfid, limit)) {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(errno)) => format!("{step}. Reason : {}", describe(errno)),
+            Err(refusal) => refusal.0,
+        };
+        // Some bricks may have stored the limit before another one failed.
+        let advice = format!(
+            "Repeat it when 'gluster volume status {name}' shows all bricks online. 'gluster volume quota {name} list' \
+             shows the limits",
+            name = volume.name
+        );
+        Err(outcome::unknown(reason, advice))
     }
 
     fn list_limits(
@@ -107,6 +129,7 @@ impl QuotaAdmin {
         volume.require_quota(kind)?;
         let rows = self.query(volume, &QuotaQuery::ByPath(kind, vec![canonical(path)]))?;
         let found = rows.and_then(|rows| rows.first().map_or(Err(Errno::IO.raw_os_error()), |row| row.1));
+        let path = path_text::display(path);
         found.map_err(|errno| match Errno::from_raw_os_error(errno) {
             Errno::NOENT | Errno::NOTDIR => Refusal(format!(
                 "Failed to get trusted.gfid attribute on path {path}. Reason : No such file or directory"

@@ -20,6 +20,7 @@ use super::multiplexing::{Attached, Multiplexer};
 use super::new_bricks::HealMarker;
 use super::peer_monitor::PeerMonitor;
 use super::processes::Processes;
+use super::provisional::Provisional;
 use super::quota_processes::QuotaProcesses;
 use super::raft_transport::RaftTransport;
 use super::self_heal_daemon::SelfHealDaemon;
@@ -54,6 +55,7 @@ pub struct Reconciler {
     pub(super) multiplexer: Arc<Multiplexer>,
     pub(super) marker: Arc<HealMarker>,
     pub(super) bricks: Arc<BrickSupervisor>,
+    pub(super) provisional: Arc<Provisional>,
     pub(super) snapshots: Arc<SnapshotServing>,
     pub(super) snapshot_daemons: Arc<SnapshotDaemons>,
     pub(super) starter: BrickStarter,
@@ -71,6 +73,7 @@ impl Reconciler {
             if is_replicated && before.peers.is_empty() {
                 self.multiplexer.await_options(&pool);
             }
+            self.provisional.confirm(&pool);
             let events = hooks.before(&before, &changes);
             self.quota.suspend_supervision();
             let moved = self.multiplexer.detach_for_tls(&before, &pool);

@@ -4,9 +4,10 @@ use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 
-use gluster_api::{PeerStatus, Refusal};
+use gluster_api::{PeerStatus, Refusal, outcome};
 use uuid::Uuid;
 
+use super::consensus::raft_id;
 use super::local_server::LocalServer;
 use super::peer_client::PeerClient;
 use super::peer_requests::PeerRequests;
@@ -76,7 +77,33 @@ impl Servers {
         request: PeerRequest,
         step: Phase,
     ) -> Result<(), Refusal> {
-        match self.request(server, request) {
+        self.judge(server, host, self.request(server, request), step)
+    }
+
+    /// Like [`Self::require`], for a request that has a lasting effect. If only its reply is missing, the outcome is
+    /// unknown.
+    pub fn order(&self, server: Uuid, host: &str, request: PeerRequest, step: Phase) -> Result<(), Refusal> {
+        if server == self.local.id {
+            return self.require(server, host, request, step);
+        }
+        let reply = match self.client.connect(raft_id(server)) {
+            Ok(mut connection) => Ok(connection.request(&request).map_err(|error| {
+                let advice = format!("Once {host} is connected, 'gluster volume status' shows the outcome");
+                outcome::unknown(format!("{host} has not answered ({error})"), advice)
+            })?),
+            Err(error) => Err(error),
+        };
+        self.judge(server, host, reply, step)
+    }
+
+    fn judge(
+        &self,
+        server: Uuid,
+        host: &str,
+        reply: io::Result<PeerReply>,
+        step: Phase,
+    ) -> Result<(), Refusal> {
+        match reply {
             Ok(PeerReply::Refused(refusal)) if server != self.local.id => Refusal::new(match step {
                 Phase::Staging => format!("Staging failed on {host}. Error: {refusal}"),
                 Phase::PreValidation => format!("Pre Validation failed on {host}. {refusal}"),

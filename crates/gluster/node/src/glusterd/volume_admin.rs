@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use gluster_api::{BrickSpec, Geometry, ProcessRole, Refusal};
+use gluster_api::{BrickSpec, Geometry, Refusal, VolumeState, outcome};
 use gluster_engine::pool::{Change, NewVolume, Pool};
 use uuid::Uuid;
 
 use super::local_server::LocalServer;
 use super::peers::PeerRequest;
-use super::proposer::Proposer;
+use super::proposer::{Checks, Proposer};
 use super::queries::Queries;
 use super::servers::{Phase, Servers};
 use super::{brick_directories, resolve};
@@ -58,15 +58,16 @@ impl VolumeAdmin {
         };
         let change = Change::Create(Box::new(new));
         self.proposer.check_readable_by_all(pool, &change)?;
+        self.proposer.check_majority(pool)?;
+        let checks = Checks::begin(None);
         brick_directories::with_prepared(&self.servers, &bricks, id, force, Phase::Staging, || {
-            self.proposer.commit(change)
+            self.proposer.commit_checked(change, checks)
         })?;
         if !self.local.settings.prefers_ipv6 {
             return Ok(());
         }
         // GlusterFS's clients resolve the bricks' names only in the family that the volfile has.
-        let options = vec![("transport.address-family".to_owned(), "inet6".to_owned())];
-        self.proposer.commit(Change::Set { volume: name, options })
+        self.proposer.set_afterwards(&name, "transport.address-family", "inet6")
     }
 
     /// `volume start`: succeeds once the bricks of all reachable servers are listening.
@@ -81,13 +82,7 @@ impl VolumeAdmin {
             }
         }
         self.proposer.commit(change)?;
-        self.queries.wait_for(&name, |process| process.pid.is_some());
-        let processes = self.queries.processes_of(self.local.pool().volume(&name)?, false);
-        let down = processes.iter().filter_map(|process| match &process.role {
-            ProcessRole::Brick(brick) if process.pid.is_none() => Some(brick.to_string()),
-            _ => None,
-        });
-        match down.collect::<Vec<String>>().join(", ") {
+        match self.queries.wait_for(&name, |process| process.pid.is_some()).join(", ") {
             down if down.is_empty() => Ok(()),
             down => Refusal::new(format!(
                 "The volume is started, but these bricks are not running: {down}. See the glusterd log on their servers"
@@ -98,8 +93,16 @@ impl VolumeAdmin {
     /// `volume stop`: returns once the bricks of all reachable servers have exited.
     pub fn stop(&self, pool: &Pool, name: String, force: bool) -> Result<(), Refusal> {
         self.proposer.propose(pool, Change::Stop { volume: name.clone(), force })?;
-        self.queries.wait_for(&name, |process| process.pid.is_none());
-        Ok(())
+        let running = self.queries.wait_for(&name, |process| process.pid.is_none()).join(", ");
+        let is_stopped =
+            self.local.pool().volume(&name).is_ok_and(|volume| volume.state == VolumeState::Stopped);
+        if running.is_empty() || !is_stopped {
+            return Ok(());
+        }
+        let failure = Refusal(format!(
+            "these bricks are still running: {running}. See the glusterd log on their servers"
+        ));
+        Err(outcome::partial("the volume is stopped", &failure))
     }
 
     pub fn delete(&self, pool: &Pool, volume: String) -> Result<(), Refusal> {

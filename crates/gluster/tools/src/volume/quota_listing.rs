@@ -1,5 +1,6 @@
 //! Formats `volume quota … list` and `list-objects`.
 
+use gluster_api::path_text;
 use gluster_api::quota::{LimitKind, QuotaFigures, QuotaListing};
 
 use crate::xml::{self};
@@ -58,8 +59,9 @@ fn size(bytes: i64) -> String {
     }
 }
 
-/// Pads a path to a number of bytes, as printf(3) does.
+/// Makes a path printable, and pads it to a number of bytes, as printf(3) does.
 fn padded(path: &str, bytes: usize) -> String {
+    let path = path_text::display(path);
     format!("{path}{}", " ".repeat(bytes.saturating_sub(path.len())))
 }
 
@@ -146,4 +148,21 @@ pub fn xml(listing: &QuotaListing, kind: LimitKind) -> String {
         xml::group("limit", nodes)
     });
     xml::done(vec![xml::group("volQuota", limits)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_name_breaks_the_document_or_a_row() {
+        let figures = QuotaFigures { gfid: Default::default(), limit: Some((9, -1)), usage: Some((1, 1, 1)) };
+        let rows = vec![(path_text::encode(b"/a\x01\x1b\xe9\n<\xef\xbf\xbf"), Ok(figures))];
+        let listing = QuotaListing { default_soft_limit: "80%".into(), rows };
+        let document = xml(&listing, LimitKind::Usage);
+        assert!(document.contains("<path>/a\\x01\\x1b\\xe9\n&lt;\\xef\\xbf\\xbf</path>"), "{document}");
+        let table = text(&listing, LimitKind::Usage);
+        assert_eq!(table.lines().count(), 3);
+        assert!(table.contains(r"/a\x01\x1b\xe9\x0a<"), "{table}");
+    }
 }

@@ -5,6 +5,7 @@ use gluster_engine::pool::{Change, Pool};
 
 use super::BrickChanges;
 use crate::glusterd::peers::PeerRequest;
+use crate::glusterd::proposer::Checks;
 use crate::glusterd::replicas::DataLoss;
 use crate::glusterd::servers::Phase;
 use crate::glusterd::{brick_directories, resolve};
@@ -58,6 +59,7 @@ impl BrickChanges {
         // A reset brick becomes a heal sink, so it also loses any data that only it has.
         self.safety.check_copies(volume, &leaving, loss)?;
         self.proposer.check_majority(pool)?;
+        let checks = Checks::begin(Some(volume));
         brick_directories::with_prepared(
             &self.servers,
             &bricks,
@@ -69,7 +71,11 @@ impl BrickChanges {
                     volume,
                     &leaving,
                     || self.safety.recheck_copies(volume, &leaving, loss),
-                    || self.proposer.commit(change).inspect(|()| self.queries.wait_for_new(&name, &bricks)),
+                    || {
+                        self.proposer
+                            .commit_checked(change, checks)
+                            .inspect(|()| self.queries.wait_for_new(&name, &bricks))
+                    },
                 )
             },
         )
@@ -86,9 +92,8 @@ impl BrickChanges {
             pool.volume(name)?.id,
             force,
             Phase::PreValidation,
-            || Ok(()),
-        )?;
-        self.servers.require(bricks[0].server, &bricks[0].host, request, Phase::PreValidation)
+            || self.servers.order(bricks[0].server, &bricks[0].host, request, Phase::PreValidation),
+        )
     }
 
     /// `reset-brick … start`: stops the brick's process so that its disk can be replaced.
@@ -101,7 +106,7 @@ impl BrickChanges {
     ) -> Result<(), Refusal> {
         let (volume, leaving) = (pool.volume(name)?, [brick(pool, name, spec)?]);
         let request = PeerRequest::StopBrick { volume: name.to_owned(), path: spec.path.clone() };
-        let stop = || self.servers.require(leaving[0].server, &spec.host, request, Phase::PreValidation);
+        let stop = || self.servers.order(leaving[0].server, &spec.host, request, Phase::PreValidation);
         // Without replicas the brick does not become a heal sink, so it keeps its files.
         if !volume.is_redundant() {
             return stop();

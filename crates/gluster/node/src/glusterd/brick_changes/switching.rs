@@ -61,6 +61,6 @@ impl BrickChanges {
             implementation,
             force,
         };
-        self.servers.require(volume.bricks[index].server, &brick.host, request, Phase::PreValidation)
+        self.servers.order(volume.bricks[index].server, &brick.host, request, Phase::PreValidation)
     }
 }

@@ -1,20 +1,20 @@
 //! Simulates five servers with lost and delayed messages, partitions and crashes. Checks that no two servers
 //! diverge and that no confirmed change is lost.
 //!
-//! A seed determines the faults. Election timeouts are not reproducible, because the `raft` crate draws them
-//! itself.
+//! A seed determines the faults. Election timeouts are not reproducible, because this test has no scheduler
+//! of `threads`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
-use std::sync::{Arc, atomic::AtomicBool};
-use std::time::Instant;
+use std::sync::Arc;
 
 use fastrand::Rng;
-use gluster_api::Refusal;
+use gluster_api::{Refusal, outcome};
 use gluster_engine::pool::{Change, Peer, Pool};
 use prost::Message as _;
 use raft::eraftpb::Message;
+use threads::Instant;
+use threads::mpsc::{Receiver, Sender, channel};
 use uuid::Uuid;
 
 use super::{Committed, Envelope, Event, RaftDriver, RaftHost, RaftStorage, TICK, new_raw_node, raft_id};
@@ -49,6 +49,8 @@ struct World {
     /// and the channel for the result.
     proposed: Vec<(String, Receiver<Result<(), Refusal>>)>,
     confirmed: Vec<String>,
+    /// The changes whose commands were told that they have no effect.
+    refused: Vec<String>,
     /// The pool's configuration at each Raft log index, as the first simulated server to reach that index had
     /// it.
     agreed: BTreeMap<u64, Arc<Pool>>,
@@ -72,22 +74,49 @@ impl World {
             is_partitioned: [false; SERVERS],
             proposed: Vec::new(),
             confirmed: Vec::new(),
+            refused: Vec::new(),
             agreed: BTreeMap::new(),
             reinstalls: false,
         };
         world.start(0, RaftStorage::alone(&world.path(0), id(0), None));
         for server in 1..SERVERS {
             world.start(server, RaftStorage::non_voter(&world.path(server), id(server), Pool::default()));
-            let (reply, outcome) = sync_channel(1);
+            let (reply, outcome) = channel();
             let peer = Peer { id: id(server), names: vec![format!("server-{server}")] };
-            world.inject(0, Event::Propose(Change::AddPeer(peer), reply));
+            world.inject(0, Event::Propose(Change::AddPeer(peer), None, reply));
             let outcome = (0..CONVERGENCE_TICKS).find_map(|_| {
                 world.tick();
-                outcome.try_recv().ok()
+                outcome.try_iter().next()
             });
             assert_eq!(outcome, Some(Ok(())), "server {server} joins");
         }
         world
+    }
+
+    /// Proposes a change, and returns the channel for its result.
+    fn propose(&mut self, server: usize, change: Change) -> Receiver<Result<(), Refusal>> {
+        let (reply, outcome) = channel();
+        self.inject(server, Event::Propose(change, None, reply));
+        outcome
+    }
+
+    /// Ticks until a result arrives.
+    fn await_result(&mut self, result: &Receiver<Result<(), Refusal>>) -> Result<(), Refusal> {
+        let found = (0..CONVERGENCE_TICKS).find_map(|_| {
+            self.tick();
+            result.try_iter().next()
+        });
+        found.expect("every wait ends")
+    }
+
+    fn raise_protocol(&mut self) {
+        let raise = Change::RaiseProtocol { protocol: 1, confirmed: (0..SERVERS).map(id).collect() };
+        let result = self.propose(1, raise);
+        assert_eq!(self.await_result(&result), Ok(()));
+    }
+
+    fn pool(&self, server: usize) -> &Pool {
+        self.members[server].as_ref().expect("the server is running").node.store().pool()
     }
 
     fn path(&self, server: usize) -> PathBuf {
@@ -96,21 +125,17 @@ impl World {
 
     fn start(&mut self, server: usize, storage: RaftStorage) {
         storage.write().expect("written");
-        let mut member = RaftDriver {
-            node: new_raw_node(storage).expect("a log"),
-            pending: Default::default(),
-            host: Box::new(Outbox(self.outbox.0.clone())),
-            has_leader: Arc::new(AtomicBool::new(false)),
-            is_member: Arc::new(AtomicBool::new(false)),
-        };
-        member.process_ready();
+        let node = new_raw_node(storage).expect("a log");
+        let host = Box::new(Outbox(self.outbox.0.clone()));
+        let mut member = RaftDriver::new(node, host, Arc::default(), Arc::default());
+        member.work(self.now);
         self.members[server] = Some(member);
     }
 
     fn inject(&mut self, server: usize, event: Event) {
         let Some(member) = &mut self.members[server] else { return };
         member.handle_event(event, self.now);
-        member.process_ready();
+        member.work(self.now);
         self.check_agreement(server);
     }
 
@@ -128,9 +153,8 @@ impl World {
         self.now += TICK;
         for server in 0..SERVERS {
             if let Some(member) = &mut self.members[server] {
-                member.node.tick();
-                member.check_pending(self.now);
-                member.process_ready();
+                member.tick();
+                member.work(self.now);
             }
             self.check_agreement(server);
         }
@@ -140,11 +164,12 @@ impl World {
             self.deliver(envelope, 0.0);
             self.in_flight.extend(self.outbox.1.try_iter());
         }
-        let is_there = |(name, outcome): &(String, Receiver<_>)| match outcome.try_recv() {
-            Ok(Ok(())) => Some(name.clone()),
-            _ => None,
+        let record = |(name, outcome): &(String, Receiver<_>)| match outcome.try_iter().next() {
+            Some(Ok(())) => self.confirmed.push(name.clone()),
+            Some(Err(refusal)) if !outcome::is_unknown(&refusal) => self.refused.push(name.clone()),
+            _ => {}
         };
-        self.confirmed.extend(self.proposed.iter().filter_map(is_there));
+        self.proposed.iter().for_each(record);
     }
 
     fn deliver(&mut self, Envelope { to, is_snapshot, bytes }: Envelope, loss: f64) {
@@ -189,10 +214,13 @@ impl World {
         let server = self.rng.usize(..SERVERS);
         match self.rng.u8(..100) {
             0..20 => {
-                let (reply, outcome) = sync_channel(1);
+                let (reply, outcome) = channel();
                 let name = format!("name-{step}");
                 let peer = id(self.rng.usize(..SERVERS));
-                self.inject(server, Event::Propose(Change::NamePeer { peer, name: name.clone() }, reply));
+                self.inject(
+                    server,
+                    Event::Propose(Change::NamePeer { peer, name: name.clone() }, None, reply),
+                );
                 self.proposed.push((name, outcome));
             }
             20..24 => self.members[server] = None,
@@ -237,6 +265,9 @@ impl World {
         for name in &self.confirmed {
             assert!(pools[0].peer_named(name).is_some(), "{name} was confirmed and is gone");
         }
+        for name in &self.refused {
+            assert!(pools[0].peer_named(name).is_none(), "{name} was refused and has taken effect");
+        }
     }
 }
 
@@ -251,6 +282,9 @@ fn no_two_servers_disagree() {
         std::fs::create_dir(&directory).expect("a temporary directory");
         let mut world = World::new(seed, &directory);
         world.reinstalls = seed >= 20;
+        if seed % 2 == 0 {
+            world.raise_protocol();
+        }
         for step in 0..STEPS {
             world.step(step);
         }
@@ -264,8 +298,8 @@ fn a_reinstalled_server_keeps_a_change_that_a_bare_majority_had() {
     let mut world = World::new(1, directory.path());
     world.tick();
     world.is_partitioned = [false, false, false, true, true];
-    let (reply, outcome) = sync_channel(1);
-    world.inject(0, Event::Propose(Change::NamePeer { peer: id(0), name: "kept".into() }, reply));
+    let (reply, outcome) = channel();
+    world.inject(0, Event::Propose(Change::NamePeer { peer: id(0), name: "kept".into() }, None, reply));
     world.proposed.push(("kept".into(), outcome));
     world.tick();
     assert_eq!(world.confirmed, ["kept"]);
@@ -290,17 +324,62 @@ fn a_reinstalled_server_keeps_a_change_that_a_bare_majority_had() {
 fn all_servers_apply_a_raise_of_the_protocol_from_an_entry_without_data() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut world = World::new(1, directory.path());
-    let (reply, outcome) = sync_channel(1);
-    let raise = Change::RaiseProtocol { protocol: 1, confirmed: (0..SERVERS).map(id).collect() };
-    world.inject(1, Event::Propose(raise, reply));
-    (0..20).for_each(|_| world.tick());
-    assert_eq!(outcome.try_recv(), Ok(Ok(())));
+    world.raise_protocol();
     for member in world.members.iter().flatten() {
         assert_eq!(member.node.store().pool().protocol(), 1);
         let log = &member.node.raft.raft_log;
         let last = log.entries(log.last_index(), None, raft::GetEntriesContext::empty(false));
         assert!(last.expect("an entry")[0].data.is_empty(), "a server of protocol 0 would abort");
     }
+}
+
+#[test]
+fn a_delayed_copy_of_a_proposal_does_not_undo_a_later_change() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut world = World::new(1, directory.path());
+    world.raise_protocol();
+    let result = world.propose(1, Change::HandBack);
+    let delayed: Vec<Envelope> = world.outbox.1.try_iter().collect();
+    assert!(!delayed.is_empty());
+    assert_eq!(world.await_result(&result), Ok(()));
+    let result = world.propose(1, Change::Adopt);
+    assert_eq!(world.await_result(&result), Ok(()));
+    world.in_flight.extend(delayed);
+    world.tick();
+    assert!(!world.pool(0).is_handed_back);
+}
+
+#[test]
+fn a_change_that_a_leader_without_a_majority_has_stored_is_in_doubt_and_a_catch_up_is_not() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut world = World::new(1, directory.path());
+    world.raise_protocol();
+    world.is_partitioned[0] = true;
+    let (reply, caught_up) = channel();
+    world.inject(0, Event::CatchUp(TICK * 5, reply));
+    let result = world.propose(0, Change::HandBack);
+    assert!(!outcome::is_unknown(&world.await_result(&caught_up).expect_err("no majority")));
+    assert!(outcome::is_unknown(&world.await_result(&result).expect_err("no majority")));
+}
+
+#[test]
+fn of_two_changes_with_the_same_premise_only_one_takes_effect() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut world = World::new(1, directory.path());
+    world.raise_protocol();
+    let results = [1, 2].map(|server| {
+        let (reply, result) = channel();
+        let premise = |pool: &Pool| match pool.peers[0].names.len() {
+            0 => Ok(()),
+            _ => Refusal::new("it has a name"),
+        };
+        let change = Change::NamePeer { peer: id(0), name: format!("by-{server}") };
+        world.inject(server, Event::Propose(change, Some(Box::new(premise)), reply));
+        result
+    });
+    let results = results.map(|result| world.await_result(&result));
+    assert!(results.contains(&Ok(())) && results.contains(&Refusal::new("it has a name")), "{results:?}");
+    assert_eq!(world.pool(0).peers[0].names.len(), 1);
 }
 
 #[test]

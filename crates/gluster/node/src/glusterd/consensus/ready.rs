@@ -1,35 +1,36 @@
 //! Processes Raft's `Ready`: persists state, sends messages and applies committed entries.
 
-use std::sync::mpsc::SyncSender;
-
 use gluster_api::Refusal;
 use gluster_engine::pool::Change;
 use prost::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
+use threads::Instant;
 
 use super::storage::{Position, StepCheck};
-use super::{Envelope, Proposal, RaftDriver};
+use super::{Envelope, Proposal, RaftDriver, Reply};
 
 /// The results of applied proposals, each with the channel of the command that waits for it.
-type Outcomes = Vec<(SyncSender<Result<(), Refusal>>, Result<(), Refusal>)>;
+type Outcomes = Vec<(Reply, Result<(), Refusal>)>;
 
 impl RaftDriver {
     /// Processes `Ready`s until Raft has no more work.
-    pub(super) fn process_ready(&mut self) {
+    pub(super) fn process_ready(&mut self, now: Instant) {
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             let check = StepCheck::begin(self.node.store(), &ready);
             self.send(ready.take_messages());
+            self.record_read_indices(ready.read_states());
             let (mut changes, mut outcomes) = (Vec::new(), Outcomes::new());
             let has_snapshot = !ready.snapshot().get_metadata().get_conf_state().voters.is_empty();
             if has_snapshot {
+                self.proposals.lose_track();
                 let snapshot = ready.snapshot().clone();
                 if let Err(error) = self.node.mut_store().install_snapshot(snapshot) {
                     // This server cannot follow a leader whose snapshot it cannot decode.
                     panic!("cannot decode the leader's snapshot of the configuration: {error}");
                 }
             }
-            self.apply(ready.take_committed_entries(), &mut changes, &mut outcomes);
+            self.apply(ready.take_committed_entries(), &mut changes, &mut outcomes, now);
             let hard = ready.hs().cloned();
             let must_persist = has_snapshot || !ready.entries().is_empty() || ready.must_sync();
             self.node.mut_store().append(ready.entries());
@@ -45,7 +46,7 @@ impl RaftDriver {
                 self.node.mut_store().commit_to(commit);
             }
             self.send(light.take_messages());
-            self.apply(light.take_committed_entries(), &mut changes, &mut outcomes);
+            self.apply(light.take_committed_entries(), &mut changes, &mut outcomes, now);
             self.node.advance_apply();
             if let Some(check) = check {
                 check.finish(self.node.store());
@@ -89,7 +90,13 @@ impl RaftDriver {
         }
     }
 
-    fn apply(&mut self, entries: Vec<Entry>, changes: &mut Vec<Change>, outcomes: &mut Outcomes) {
+    fn apply(
+        &mut self,
+        entries: Vec<Entry>,
+        changes: &mut Vec<Change>,
+        outcomes: &mut Outcomes,
+        now: Instant,
+    ) {
         for entry in entries {
             if let Some(proposal) = Proposal::decode(&entry) {
                 let outcome = self.node.mut_store().apply_change(&proposal.change);
@@ -97,8 +104,8 @@ impl RaftDriver {
                     self.change_members(&entry);
                     changes.push(proposal.change);
                 }
-                if let Some(waiting) = self.pending.remove(&proposal.id) {
-                    outcomes.push((waiting.reply, outcome));
+                if let Some(reply) = self.proposals.take_applied(proposal.id, now) {
+                    outcomes.push((reply, outcome));
                 }
             }
             self.node.mut_store().applied_to(Position::from(&entry));

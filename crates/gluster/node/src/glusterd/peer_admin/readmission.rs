@@ -6,7 +6,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use gluster_api::Refusal;
+use gluster_api::{Refusal, outcome};
 use gluster_engine::pool::Peer;
 
 use super::PeerAdmin;
@@ -124,7 +124,7 @@ impl PeerAdmin {
             return Refusal::new(format!("{host}, is not connected at the moment"));
         }
         // Committing any change brings this server up to date and makes it write all its files.
-        self.proposer.check_majority(&pool)?;
+        self.consensus.settle(&pool).map_err(outcome::of_preparation)?;
         self.local.configuration.wait_until_reconciled();
         volume.map_or(Ok(()), |name| self.local.pool().volume(name).map(drop))
     }

@@ -18,7 +18,7 @@ use crate::glusterd::consensus::Committed;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::new_bricks::HealMarker;
 use crate::glusterd::processes::Processes;
-use crate::glusterd::{brick_path, replicas, snapshots};
+use crate::glusterd::{brick_path, expected_mounts, replicas, snapshots};
 
 /// The interval between attempts to start a delayed brick.
 const RETRY: Duration = Duration::from_secs(3);
@@ -87,7 +87,9 @@ impl BrickStarter {
         self.absent.retain(|(id, ..)| *id != volume.id);
         for brick in bricks {
             let watch = AbsentBrick::watch(Path::new(&brick.path));
-            let marked = brick_path::require_mark(&brick.path, volume.id, force);
+            let marked = expected_mounts::require_disk(&brick.host, &brick.path)
+                .map_err(anyhow::Error::from)
+                .and_then(|()| brick_path::require_mark(&brick.path, volume.id, force));
             if marked.is_err() || !brick_path::is_marked(&brick.path, volume.id) {
                 self.absent.push((volume.id, brick.clone(), watch));
             }

@@ -1,0 +1,75 @@
+//! The failures after which a command may have had an effect. After any other [`Refusal`], it has had none.
+//!
+//! The text tells them apart, because that is all that the tools of earlier releases pass on.
+
+use std::fmt::Display;
+
+use crate::geo::GeoCommand;
+use crate::quota::QuotaCommand;
+use crate::rebalance::RemovalStep;
+use crate::snapshot::SnapshotCommand;
+use crate::{Refusal, Request};
+
+const UNKNOWN: &str = "It is unknown whether this command has taken effect, and it may still do so";
+
+const PARTIAL: &str = "This command has taken effect only in part";
+
+/// The failure of a command whose outcome is not known. `advice` says how to find it out.
+pub fn unknown(reason: impl Display, advice: impl Display) -> Refusal {
+    Refusal(format!("{UNKNOWN}: {reason}. {advice}"))
+}
+
+/// The failure of a later step of a command. `done` says what the earlier steps have changed.
+pub fn partial(done: impl Display, failure: &Refusal) -> Refusal {
+    Refusal(format!("{PARTIAL}: {done}. The next step has failed: {failure}"))
+}
+
+/// The failure of a step that only prepares a command. Its own outcome does not matter, and the command has no
+/// effect.
+pub fn of_preparation(failure: Refusal) -> Refusal {
+    if !is_unknown(&failure) {
+        return failure;
+    }
+    Refusal(
+        "The configuration cannot be changed now: too few servers have answered. Volumes are still served. 'gluster \
+         pool list' shows which servers are down."
+            .into(),
+    )
+}
+
+/// Whether the step that failed may have taken effect, or may do so later. Nothing that it relies on may be undone.
+pub fn is_unknown(refusal: &Refusal) -> bool {
+    refusal.0.contains(UNKNOWN)
+}
+
+pub fn is_partial(refusal: &Refusal) -> bool {
+    refusal.0.contains(PARTIAL)
+}
+
+impl Request {
+    /// Whether the request only reads, so that it does not matter whether `glusterd` has executed it.
+    pub fn is_query(&self) -> bool {
+        match self {
+            Self::AcceptingLoss(request) => request.is_query(),
+            Self::Peers
+            | Self::Volumes
+            | Self::Options
+            | Self::OpVersion
+            | Self::WorkingDirectory
+            | Self::Volfile { .. }
+            | Self::GetState { .. }
+            | Self::Status { .. }
+            | Self::Statistics { .. }
+            | Self::BrickTable { .. }
+            | Self::Task { .. }
+            | Self::Crawls { .. }
+            | Self::Scrub { starts: false, .. }
+            | Self::Quota { command: QuotaCommand::List { .. }, .. }
+            | Self::Geo(GeoCommand::Status)
+            | Self::Snapshot(SnapshotCommand::List | SnapshotCommand::Status { .. })
+            | Self::RebalanceStatus { stops: false, .. }
+            | Self::RemoveBricks { step: RemovalStep::Status, .. } => true,
+            _ => false,
+        }
+    }
+}
