@@ -8,6 +8,7 @@
 //! Each job is a type that holds only the jobs that it calls. `jobs` builds them all, from the lowest up.
 
 mod adoption;
+mod bounded_queue;
 mod brick_access;
 mod brick_changes;
 mod brick_directories;
@@ -27,20 +28,24 @@ mod healing;
 mod history;
 mod holding;
 mod hooks;
+pub mod host;
 mod identity;
 mod jobs;
 mod local_server;
 mod local_user;
 mod maintenance;
 mod management_tls;
+mod manager;
 mod membership;
 mod multiplexing;
 mod new_bricks;
 mod option_changes;
+mod parallel;
 mod peer_admin;
 mod peer_client;
 mod peer_monitor;
 mod peer_requests;
+mod peer_service;
 mod peers;
 mod pool_protocol;
 mod pool_secret;
@@ -87,7 +92,9 @@ use tracing::level_filters::LevelFilter;
 
 use daemon::Ending;
 use management_tls::ManagementTls;
-use settings::Settings;
+pub use manager::Manager;
+pub use peer_service::{Caller, PeerCallError, PeerService, PeerSession};
+pub use settings::Settings;
 
 /// How long `glusterd`, when it daemonizes, waits for its background process to open the control socket.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

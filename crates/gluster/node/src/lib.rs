@@ -7,6 +7,8 @@
 //! The executable calls [`glusterd()`] or [`glusterfsd()`] with the command line. `glusterd` is driven by the
 //! CLI's requests and by its peers, and starts the brick processes, which answer the RPC calls of clients.
 //!
+//! A simulation starts a [`Manager`] on a [`host::Host`] of its own instead.
+//!
 //! *Invariants:* the pool's configuration changes through its Raft log, and each server's files and processes
 //! follow the committed state. Bricks keep serving when `glusterd` exits.
 
@@ -14,7 +16,10 @@ mod bricks;
 mod glusterd;
 mod glusterfsd;
 
-pub use glusterd::{command_line as glusterd_command_line, glusterd};
+pub use glusterd::{
+    Caller, Manager, PeerCallError, PeerService, PeerSession, Settings,
+    command_line as glusterd_command_line, glusterd, host,
+};
 pub use glusterfsd::{command_line as glusterfsd_command_line, glusterfsd};
 
 /// Makes a panic on any thread abort the process. With one thread dead, clients would hang on its work. After

@@ -6,11 +6,12 @@
 //! log, after which the store is authoritative again.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_api::Refusal;
 use gluster_conf::findings::Finding;
 use gluster_engine::pool::{Change, Peer, Pool};
+use threads::Instant;
 
 use super::consensus::{Consensus, RaftStorage};
 use super::local_server::LocalServer;
@@ -180,7 +181,7 @@ impl Adoption {
                     late.join(", ")
                 ));
             }
-            std::thread::sleep(POLL);
+            threads::sleep(POLL);
         }
     }
 

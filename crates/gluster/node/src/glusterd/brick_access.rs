@@ -10,7 +10,7 @@ use gluster_api::{
     TableValues, Volume, VolumeState,
 };
 use gluster_format::brick::GFID;
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -164,10 +164,7 @@ impl BrickAccess {
                 }
                 BrickSignal::Statedump => Signal::USR1,
             };
-            if let Some(process) = Pid::from_raw(running.pid as i32) {
-                // The process may have exited in the meantime.
-                let _ = rustix::process::kill_process(process, number);
-            }
+            self.local.host.signal(running.pid, number);
         }
         Ok(())
     }

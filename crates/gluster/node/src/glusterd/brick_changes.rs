@@ -9,7 +9,6 @@ use std::sync::Arc;
 use gluster_api::rebalance::{RemovalStep, TaskStatus, aggregate};
 use gluster_api::{Brick, BrickSpec, Refusal, Response, Volume, outcome};
 use gluster_engine::pool::{Change, Pool};
-use uuid::Uuid;
 
 use super::local_server::LocalServer;
 use super::peer_monitor::PeerMonitor;
@@ -18,7 +17,7 @@ use super::proposer::{Checks, Proposer};
 use super::queries::Queries;
 use super::replicas::{DataLoss, ReplicaSafety};
 use super::servers::{Phase, Servers};
-use super::{brick_directories, resolve};
+use super::{brick_directories, random, resolve};
 
 /// The arguments of `volume add-brick`.
 pub struct Expansion {
@@ -102,7 +101,7 @@ impl BrickChanges {
         step: RemovalStep,
         loss: DataLoss,
     ) -> Result<Response, Refusal> {
-        let (volume, id) = (pool.volume(name)?, Uuid::new_v4());
+        let (volume, id) = (pool.volume(name)?, random::uuid());
         // A server can have several names, and the volume lists its brick under one of them.
         let canonical = |spec: &BrickSpec| {
             let server = resolve::peer_id(pool, self.local.id, &spec.host).ok();

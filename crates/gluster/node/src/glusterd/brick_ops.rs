@@ -21,6 +21,8 @@ use gluster_format::xdr::{Reader, Xdr};
 
 use gluster_rpc::client::{self, protocol_error};
 
+use super::host::Host;
+
 /// How long `glusterd` waits for a brick or self-heal daemon to reply to a management request. They reply
 /// once an operation has started, not when it completes.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,7 +32,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// If the daemon does not reply, or rejects the operation.
-pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], op: HealOp) -> io::Result<Vec<u8>> {
+pub fn heal(
+    host: &dyn Host,
+    socket: &Path,
+    volume: &Volume,
+    sets: &[u32],
+    op: HealOp,
+) -> io::Result<Vec<u8>> {
     let mut input = Dict::default();
     for (index, set) in sets.iter().enumerate() {
         let translator = volume.set_name(*set as usize);
@@ -40,7 +48,7 @@ pub fn heal(socket: &Path, volume: &Volume, sets: &[u32], op: HealOp) -> io::Res
     input.push(&b"volname"[..], Value::text(&volume.name));
     input.push(&b"count"[..], Value::Int(sets.len() as i64));
     input.push(&b"xl-op"[..], Value::Int(op as i64));
-    call(socket, Brick::XlatorOp, "", &input)
+    host.call_healer(socket, Brick::XlatorOp, &input)
 }
 
 /// Lists the clients of the brick whose process listens at `socket`.
@@ -104,9 +112,9 @@ pub fn detach(socket: &Path, brick: &str) -> io::Result<bool> {
 ///
 /// # Errors
 /// If the daemon does not reply, or rejects the request.
-pub fn assign_volumes(socket: &Path, volumes: &BTreeMap<String, bool>) -> io::Result<()> {
+pub fn assign_volumes(host: &dyn Host, socket: &Path, volumes: &BTreeMap<String, bool>) -> io::Result<()> {
     let pairs = volumes.iter().map(|(name, is_healed)| (name.as_bytes(), Value::Int(i64::from(*is_healed))));
-    call(socket, Brick::SvcAttach, "", &Dict::from_iter(pairs)).map(drop)
+    host.call_healer(socket, Brick::SvcAttach, &Dict::from_iter(pairs)).map(drop)
 }
 
 /// Makes the Lockstep brick at `socket` clear the `locks` of an inode. Returns its summary.
@@ -190,7 +198,7 @@ pub fn statistics(socket: &Path, spec: BrickSpec, query: &StatisticsQuery) -> io
 
 /// Sends one of glusterd's management requests (a "brick op") to the brick or self-heal daemon at `socket`,
 /// and returns its output, a serialized dictionary.
-fn call(socket: &Path, operation: Brick, name: &str, input: &Dict<'_>) -> io::Result<Vec<u8>> {
+pub fn call(socket: &Path, operation: Brick, name: &str, input: &Dict<'_>) -> io::Result<Vec<u8>> {
     let request = BrickOp {
         name: name.as_bytes().into(),
         operation: operation as i32,

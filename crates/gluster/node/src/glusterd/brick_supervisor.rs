@@ -67,7 +67,8 @@ impl BrickSupervisor {
         if self.processes.brick(&volume.name, brick).is_some() {
             return Ok(());
         }
-        expected_mounts::require_disk(&brick.host, &brick.path).map_err(io::Error::other)?;
+        expected_mounts::require_disk(&*self.local.host, &brick.host, &brick.path)
+            .map_err(io::Error::other)?;
         brick_path::require_mark(&brick.path, volume.id, false).map_err(io::Error::other)?;
         let pool = self.local.pool();
         let is_shared = implementation == Implementation::Lockstep && multiplexing::is_on(&pool);
@@ -151,7 +152,7 @@ impl BrickSupervisor {
     pub fn enforce_server_quorum(&self) {
         let mut misses: u32 = 0;
         loop {
-            std::thread::sleep(QUORUM_CHECK_INTERVAL);
+            threads::sleep(QUORUM_CHECK_INTERVAL);
             let pool = self.local.pool();
             let is_lost = pool.volumes.iter().any(is_subject) && !server_quorum::is_met(&self.local, &pool);
             misses = if is_lost { misses.saturating_add(1) } else { 0 };

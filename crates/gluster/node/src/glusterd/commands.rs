@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use gluster_api::{Geometry, Refusal, Request, Response, Volume};
 use gluster_engine::pool::Change;
@@ -172,7 +171,7 @@ impl Commands {
                 self.proposer.propose(&pool, Change::Profile { volume, is_on })?
             }
             Request::RotateLogs { volume, brick } => {
-                let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+                let now = threads::system_time();
                 self.maintenance.signal(
                     &pool,
                     &volume,

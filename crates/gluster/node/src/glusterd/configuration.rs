@@ -1,11 +1,11 @@
 //! The pool's configuration as this server has applied it, and how far the reconciler has followed.
 
 use std::sync::Arc;
-use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use gluster_engine::pool::Pool;
-use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
+use threads::mpsc::Sender;
+use threads::{Condvar, Mutex, MutexGuard};
 
 use super::consensus::Committed;
 
@@ -26,10 +26,9 @@ struct Progress {
 ///
 /// A version is visible and counted before the reconciler receives it, so `reconciled` never exceeds
 /// `published`.
-#[derive(Debug)]
 pub struct Configuration {
-    current: RwLock<Arc<Pool>>,
-    reconciler: Mutex<Sender<Committed>>,
+    current: Mutex<Arc<Pool>>,
+    reconciler: Sender<Committed>,
     progress: Mutex<Progress>,
     progressed: Condvar,
 }
@@ -38,25 +37,20 @@ impl Configuration {
     /// Starts with an empty pool configuration. Each later version is sent through `reconciler` to the thread
     /// that updates this server's files and processes to match.
     pub fn new(reconciler: Sender<Committed>) -> Self {
-        Self {
-            current: RwLock::default(),
-            reconciler: Mutex::new(reconciler),
-            progress: Mutex::default(),
-            progressed: Condvar::new(),
-        }
+        Self { current: Mutex::default(), reconciler, progress: Mutex::default(), progressed: Condvar::new() }
     }
 
     /// A snapshot of the pool's configuration, as far as this server has applied the Raft log.
     pub fn current(&self) -> Arc<Pool> {
-        Arc::clone(&self.current.read())
+        Arc::clone(&self.current.lock())
     }
 
     /// Makes a configuration the current one, and queues it for the thread that updates this server's files
     /// and processes to match.
     pub fn publish(&self, committed: Committed) {
-        *self.current.write() = Arc::clone(&committed.pool);
+        *self.current.lock() = Arc::clone(&committed.pool);
         self.progress().published += 1;
-        let _ = self.reconciler.lock().send(committed);
+        let _ = self.reconciler.send(committed);
     }
 
     pub fn record_reconciled(&self) {
@@ -67,9 +61,9 @@ impl Configuration {
     /// Waits until this server's files and processes have been updated for every configuration published so
     /// far, or until [`SETTLE_TIMEOUT`].
     pub fn wait_until_reconciled(&self) {
-        let mut progress = self.progress();
+        let progress = self.progress();
         let published = progress.published;
-        self.progressed.wait_while_for(&mut progress, |now| now.reconciled < published, SETTLE_TIMEOUT);
+        self.progressed.wait_timeout_while(progress, SETTLE_TIMEOUT, |now| now.reconciled < published);
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {

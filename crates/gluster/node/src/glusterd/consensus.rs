@@ -132,6 +132,9 @@ pub trait RaftHost: Send + 'static {
 
     /// Reports a new version of the pool's configuration.
     fn changed(&self, committed: Committed);
+
+    /// Reports each accepted change with its index in the log, before the version that has it.
+    fn applied(&self, _index: u64, _change: &Change, _pool: &Pool) {}
 }
 
 /// A handle to the thread with which `glusterd` replicates the trusted pool's configuration through Raft.

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use block::mountinfo;
 use gluster_api::Refusal;
 
+use super::host::Host;
 use super::store_files;
 
 const FSTAB: &str = "etc/fstab";
@@ -93,14 +94,12 @@ fn missing_mount(path: &Path, expected: Vec<ExpectedMount>, mounted: &[PathBuf])
 }
 
 /// Refuses the brick `host:path` while its disk is not mounted. No `force` overrides that.
-pub fn require_disk(host: &str, path: &str) -> Result<(), Refusal> {
+pub fn require_disk(system: &dyn Host, host: &str, path: &str) -> Result<(), Refusal> {
     // Looking up a name below an automount point mounts it.
     let _ = fs::metadata(Path::new(path).join("."));
-    let mounts =
-        mountinfo::own().map_err(|error| Refusal(format!("cannot read the mount table: {error}")))?;
-    let mounted: Vec<PathBuf> =
-        mounts.into_iter().filter(|mount| mount.kind != "autofs").map(|mount| mount.point.into()).collect();
-    match missing_mount(&resolve(Path::new(path)), expected_mounts(Path::new("/")), &mounted) {
+    let mounted =
+        system.mount_points().map_err(|error| Refusal(format!("cannot read the mount table: {error}")))?;
+    match missing_mount(&resolve(Path::new(path)), expected_mounts(system.root()), &mounted) {
         None => Ok(()),
         Some(ExpectedMount { point, named_in }) => Refusal::new(format!(
             "The disk of the brick {host}:{path} is not mounted: {} names a file system for {point}. Run 'mount \

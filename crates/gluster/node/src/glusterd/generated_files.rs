@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use parking_lot::{Mutex, MutexGuard};
+use threads::{Mutex, MutexGuard};
 
 use super::store_files::write_if_changed;
 

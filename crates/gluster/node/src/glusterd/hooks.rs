@@ -8,14 +8,15 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
-use std::sync::mpsc::{SyncSender, sync_channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_api::VolumeState;
 use gluster_api::rebalance::RemovalStep;
 use gluster_engine::pool::{Change, Pool};
 use rustix::process::{Pid, Signal};
+use threads::Instant;
 
+use super::bounded_queue::BoundedQueue;
 use super::detached::spawn_detached;
 
 const EVENTS: [&str; 8] = ["create", "start", "stop", "delete", "add-brick", "remove-brick", "set", "reset"];
@@ -56,7 +57,7 @@ pub struct Event {
 pub struct Hooks {
     /// `glusterd`'s working directory.
     directory: PathBuf,
-    queue: SyncSender<Event>,
+    queue: BoundedQueue<Event>,
 }
 
 impl Hooks {
@@ -70,9 +71,9 @@ impl Hooks {
                 .iter()
                 .try_for_each(|stage| fs::create_dir_all(scripts_in(directory, event, stage)))?;
         }
-        let ((queue, events), own) = (sync_channel(QUEUED_MAX), directory.to_owned());
-        let work = move || events.iter().for_each(|event| run_all(&own, &event, "post", POST_TIMEOUT));
-        std::thread::Builder::new().name("hooks".into()).spawn(work)?;
+        let ((queue, events), own) = (BoundedQueue::new(QUEUED_MAX), directory.to_owned());
+        let work = move || events.for_each(|event| run_all(&own, &event, "post", POST_TIMEOUT));
+        threads::spawn_named("hooks", work)?;
         Ok(Self { directory: directory.to_owned(), queue })
     }
 
@@ -87,7 +88,7 @@ impl Hooks {
     pub fn after(&self, events: Vec<Event>) {
         for event in events {
             let name = event.name;
-            if self.queue.try_send(event).is_err() {
+            if self.queue.push(event).is_err() {
                 tracing::error!("the post hooks of {name} are not run: too many are waiting");
             }
         }
@@ -177,7 +178,7 @@ fn run(script: &Path, arguments: &[String], timeout: Duration) -> io::Result<Exi
         if let Some(status) = child.try_wait()? {
             return Ok(status);
         }
-        std::thread::sleep(POLL);
+        threads::sleep(POLL);
     }
     let _ = rustix::process::kill_process_group(Pid::from_child(&child), Signal::KILL);
     // A script that hangs on a dead mount may outlast the signal.

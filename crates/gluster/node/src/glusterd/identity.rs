@@ -9,12 +9,11 @@ use gluster_api::Refusal;
 use gluster_engine::pool::{Peer, Pool};
 use gluster_engine::store;
 use rustix::process::Signal;
-use uuid::Uuid;
 
 use super::consensus::{Consensus, RaftStorage};
 use super::local_server::LocalServer;
 use super::peers::Secret;
-use super::{raft_log_path, secret_path, store_files};
+use super::{raft_log_path, random, secret_path, store_files};
 
 /// Refuses if anything refers to this server's UUID.
 fn check_unused(pool: &Pool) -> Result<(), Refusal> {
@@ -60,7 +59,7 @@ impl IdentityReset {
     pub fn store(&self) -> anyhow::Result<()> {
         let pool = self.local.pool();
         check_unused(&pool)?;
-        let id = Uuid::new_v4();
+        let id = random::uuid();
         let renamed = Pool { peers: vec![Peer { id, names: Vec::new() }], ..Pool::clone(&pool) };
         let mut file = store::identity(id);
         file.0.retain(|(key, _)| key == "UUID");

@@ -3,6 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
+use gluster_engine::pool::{Change, Pool};
+
 use super::adoption::Adoption;
 use super::brick_access::BrickAccess;
 use super::brick_changes::BrickChanges;
@@ -22,6 +24,7 @@ use super::peer_admin::PeerAdmin;
 use super::peer_client::PeerClient;
 use super::peer_monitor::PeerMonitor;
 use super::peer_requests::PeerRequests;
+use super::peer_service::PeerService;
 use super::peers::Secret;
 use super::pool_protocol::PoolProtocol;
 use super::pool_secret::PoolSecret;
@@ -53,8 +56,6 @@ use super::watchers::Watchers;
 
 /// The jobs that the daemon's threads enter.
 pub struct Jobs {
-    pub raft_host: DaemonHost,
-    pub reconciler: Reconciler,
     pub commands: Commands,
     pub service: ManagementService,
     pub reporter: Reporter,
@@ -75,7 +76,12 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    pub fn new(local: LocalServer, consensus: Arc<Consensus>, secret: Secret) -> io::Result<Self> {
+    /// Also returns the two jobs that each belong to one thread.
+    pub fn new(
+        local: LocalServer,
+        consensus: Arc<Consensus>,
+        secret: Secret,
+    ) -> io::Result<(Self, DaemonHost, Reconciler)> {
         let own = LocalJobs::new(local, consensus, secret)?;
         let peer_requests = own.peer_requests();
         let servers = Arc::new(Servers::new(own.local.clone(), own.client.clone(), peer_requests.clone()));
@@ -121,12 +127,8 @@ impl Jobs {
         );
         let service = ManagementService {
             local: own.local.clone(),
-            consensus: own.consensus.clone(),
-            secret: own.secret.clone(),
             processes: own.processes.clone(),
             watchers: own.watchers.clone(),
-            client: own.client.clone(),
-            membership: own.membership.clone(),
             volfiles: own.volfiles.clone(),
             snapshots: own.snapshot_serving.clone(),
             snapshot_daemons: own.snapshot_daemons.clone(),
@@ -135,8 +137,14 @@ impl Jobs {
                 own.volfiles.clone(),
                 snapshots.admin.clone(),
             )),
-            peer_requests,
-            peer_admin,
+            peers: PeerService {
+                consensus: own.consensus.clone(),
+                secret: own.secret.clone(),
+                client: own.client.clone(),
+                membership: own.membership.clone(),
+                peer_requests,
+                peer_admin,
+            },
         };
         let LocalJobs {
             local,
@@ -152,9 +160,7 @@ impl Jobs {
             ..
         } = own;
         let raft_host = DaemonHost { local, raft_transport, peer_monitor: peer_monitor.clone() };
-        Ok(Self {
-            raft_host,
-            reconciler,
+        let jobs = Self {
             commands,
             service,
             reporter,
@@ -172,7 +178,8 @@ impl Jobs {
             geo,
             relays,
             identity,
-        })
+        };
+        Ok((jobs, raft_host, reconciler))
     }
 }
 
@@ -208,7 +215,7 @@ impl LocalJobs {
     fn new(local: LocalServer, consensus: Arc<Consensus>, secret: Secret) -> io::Result<Self> {
         let local = Arc::new(local);
         let secret = Arc::new(PoolSecret::new(secret_path(&local.settings), secret));
-        let processes = Arc::new(Processes::new(local.settings.clone())?);
+        let processes = Arc::new(Processes::new(local.settings.clone(), local.host.clone())?);
         let watchers = Arc::new(Watchers::default());
         let client = Arc::new(PeerClient::new(local.clone(), secret.clone()));
         let raft_transport = Arc::new(RaftTransport::new(consensus.clone(), client.clone()));
@@ -380,7 +387,7 @@ impl LocalJobs {
             safety,
         );
         let rebalancing = Rebalancing::new(proposer.clone(), queries.clone());
-        let quota_admin = QuotaAdmin::new(self.processes.clone(), proposer.clone());
+        let quota_admin = QuotaAdmin::new(local.host.clone(), self.processes.clone(), proposer.clone());
         let adoption = Adoption::new(
             local.clone(),
             self.consensus.clone(),
@@ -443,5 +450,9 @@ impl RaftHost for DaemonHost {
     fn changed(&self, committed: Committed) {
         self.peer_monitor.pool_changed();
         self.local.configuration.publish(committed);
+    }
+
+    fn applied(&self, index: u64, change: &Change, pool: &Pool) {
+        self.local.host.applied(index, change, pool);
     }
 }

@@ -7,6 +7,7 @@ use gluster_engine::pool::Pool;
 use uuid::Uuid;
 
 use super::configuration::Configuration;
+use super::host::Host;
 use super::settings::Settings;
 
 /// This server's identity and settings, and the pool's configuration as it has applied it.
@@ -14,6 +15,7 @@ pub struct LocalServer {
     /// `MYUUID`.
     pub id: Uuid,
     pub settings: Settings,
+    pub host: Arc<dyn Host>,
     pub configuration: Configuration,
 }
 

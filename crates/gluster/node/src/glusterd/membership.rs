@@ -16,7 +16,7 @@ use super::peers::{
 };
 use super::pool_secret::PoolSecret;
 use super::takeover::{self, volumes_digest};
-use super::{holding, raft_log_path, resolve};
+use super::{holding, parallel, raft_log_path, resolve};
 
 /// The interval at which a server that has lost its state asks its peers to take it back into the pool.
 const RETRY: Duration = Duration::from_secs(3);
@@ -133,7 +133,7 @@ impl Membership {
                 tracing::warn!("cannot rejoin its pool yet: {refusal}");
             }
             last = refusal;
-            std::thread::sleep(RETRY);
+            threads::sleep(RETRY);
         }
     }
 
@@ -174,10 +174,11 @@ impl Membership {
     /// Rebuilds this server's lost Raft log from the other servers' copies, and resumes as a Raft voter.
     /// `inviter` is the address of the first server to ask.
     fn recover(&self, secret: &Secret, inviter: IpAddr) -> Result<(), Refusal> {
-        let fetch = |address: IpAddr| match peers::send_request(
-            self.client.route(address),
-            self.local.id,
-            secret,
+        let (client, own, key) = (Arc::clone(&self.client), self.local.id, secret.clone());
+        let fetch = move |address: IpAddr| match peers::send_request(
+            client.route(address),
+            own,
+            &key,
             &PeerRequest::Log,
         ) {
             Ok(PeerReply::Log(copy)) => Some(copy),
@@ -185,16 +186,11 @@ impl Membership {
         };
         let first =
             fetch(inviter).ok_or_else(|| Refusal(format!("cannot fetch the pool's log from {inviter}")))?;
-        let mut copies: Vec<LogCopy> = std::thread::scope(|scope| {
-            let others = first.voters().iter().filter(|peer| peer.id != self.local.id);
-            let threads: Vec<_> = others
-                .map(|peer| {
-                    scope
-                        .spawn(|| peer.names.iter().flat_map(|name| resolve::addresses(name)).find_map(fetch))
-                })
-                .collect();
-            threads.into_iter().filter_map(|thread| thread.join().ok()?).collect()
+        let others = first.voters().iter().filter(|peer| peer.id != own).cloned();
+        let fetched = parallel::map(others, move |peer| {
+            peer.names.iter().flat_map(|name| resolve::addresses(name)).find_map(&fetch)
         });
+        let mut copies: Vec<LogCopy> = fetched.into_iter().flatten().collect();
         copies.insert(0, first);
         let path = raft_log_path(&self.local.settings);
         let storage = RaftStorage::recovered(&path, self.local.id, &copies)?;

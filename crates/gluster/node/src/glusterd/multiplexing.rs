@@ -8,13 +8,14 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_api::{Brick, Implementation, Refusal, Volume, VolumeState};
 use gluster_conf::options;
 use gluster_engine::pool::Pool;
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
+use threads::Instant;
 
 use super::consensus::Consensus;
 use super::local_server::LocalServer;
@@ -123,9 +124,9 @@ impl Multiplexer {
         let until = Instant::now() + LEADER_TIMEOUT;
         while Instant::now() < until {
             if self.consensus.has_leader() {
-                return std::thread::sleep(CATCH_UP_TIME);
+                return threads::sleep(CATCH_UP_TIME);
             }
-            std::thread::sleep(POLL);
+            threads::sleep(POLL);
         }
     }
 

@@ -2,7 +2,6 @@
 //! it for everything (`glusterd_handle_replicate_brick_ops`). Otherwise its empty root would look as valid as
 //! theirs.
 
-use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -123,17 +122,14 @@ impl HealMarker {
         }
         let mut command = self.processes.subcommand("glfsheal");
         command.args([&volume.name, "empty-brick", &brick.to_string(), "volfile-path", "/dev/stdin"]);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-        let sent =
-            child.stdin.take().expect("stdin is piped").write_all(volgen::self_heal(volume).as_bytes());
-        let output = child.wait_with_output()?;
+        command.stderr(Stdio::null());
+        let output = self.local.host.run(command, volgen::self_heal(volume).as_bytes())?;
         let stdout = String::from_utf8_lossy(&output.stdout);
         ensure!(
             output.status.success(),
             "the other replicas did not record that the brick is empty: {}",
             stdout.trim_end()
         );
-        sent?;
         if is_unfilled && volume.is_replicated() {
             rustix::fs::setxattr(&brick.path, changelog_key(&brick.id), &UNFILLED, XattrFlags::empty())?;
         }

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use threads::Mutex;
 use uuid::Uuid;
 
 use super::consensus::raft_id;
@@ -37,6 +37,7 @@ impl PeerClient {
     pub fn route(&self, address: IpAddr) -> Route {
         let settings = &self.local.settings;
         Route {
+            host: Arc::clone(&self.local.host),
             to: SocketAddr::new(address, settings.port),
             from: settings.bind,
             secure_access: settings.tls.config(),

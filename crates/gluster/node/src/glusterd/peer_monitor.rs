@@ -3,11 +3,11 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_api::{Volume, VolumeState};
 use gluster_engine::pool::Pool;
-use parking_lot::Mutex;
+use threads::{Instant, Mutex};
 use uuid::Uuid;
 
 use super::consensus::{Consensus, raft_id};
@@ -104,24 +104,22 @@ impl PeerMonitor {
     }
 
     /// Polls the peers and never returns. Each poll has its own thread, so a hung peer delays no other.
-    pub fn run(&self) {
-        std::thread::scope(|scope| {
-            loop {
-                let (pool, is_member) = (self.local.pool(), self.consensus.is_member());
-                let mut state = self.state.lock();
-                state.peers.retain(|id, _| pool.peer(*id).is_some());
-                for id in pool.peers.iter().map(|peer| peer.id).filter(|id| is_member && *id != self.local.id)
-                {
-                    state.peers.entry(id).or_default().sent_at.get_or_insert_with(|| {
-                        scope.spawn(move || self.poll(id));
-                        Instant::now()
-                    });
-                }
-                drop(state);
-                observe::refresh();
-                std::thread::sleep(INTERVAL);
+    pub fn run(self: &Arc<Self>) {
+        loop {
+            let (pool, is_member) = (self.local.pool(), self.consensus.is_member());
+            let mut state = self.state.lock();
+            state.peers.retain(|id, _| pool.peer(*id).is_some());
+            for id in pool.peers.iter().map(|peer| peer.id).filter(|id| is_member && *id != self.local.id) {
+                state.peers.entry(id).or_default().sent_at.get_or_insert_with(|| {
+                    let monitor = Arc::clone(self);
+                    threads::spawn(move || monitor.poll(id));
+                    Instant::now()
+                });
             }
-        });
+            drop(state);
+            observe::refresh();
+            threads::sleep(INTERVAL);
+        }
     }
 
     fn poll(&self, server: Uuid) {

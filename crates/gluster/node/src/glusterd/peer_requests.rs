@@ -1,10 +1,11 @@
 //! Handles the requests that servers of the pool, including this one, send to this server.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_api::Refusal;
 use gluster_engine::pool::PROTOCOL;
+use threads::Instant;
 
 use super::brick_access::BrickAccess;
 use super::brick_supervisor::BrickSupervisor;
@@ -58,7 +59,7 @@ impl PeerRequests {
     fn await_volume(&self, name: &str) {
         let deadline = Instant::now() + LAG_MAX;
         while self.local.pool().volume(name).is_err() && Instant::now() < deadline {
-            std::thread::sleep(LAG_POLL);
+            threads::sleep(LAG_POLL);
         }
     }
 
@@ -90,7 +91,7 @@ impl PeerRequests {
                         self.local.bricks(volume).try_for_each(|brick| snapshots::make_ready(volume, brick));
                     ready.map_err(|error| Refusal(format!("{error:#}")))?;
                     for brick in self.local.bricks(volume) {
-                        expected_mounts::require_disk(&brick.host, &brick.path)?;
+                        expected_mounts::require_disk(&*self.local.host, &brick.host, &brick.path)?;
                     }
                     brick_path::check_marks(volume, self.local.id)?;
                     self.local.bricks(volume).try_for_each(brick_path::check_internal_directories)

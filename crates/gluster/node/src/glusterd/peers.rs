@@ -25,7 +25,7 @@ use super::consensus::LogCopy;
 use super::replicas::{Fragment, Inspection};
 
 pub use auth::{Secret, SessionAuth, random};
-pub use channel::{Route, is_superseded};
+pub use channel::{Channel, Route, TcpChannel, is_superseded};
 pub use client::{
     PRIVILEGED_PORTS, PeerConnection, read_parts, send_invitation, send_rejoin_request, send_request,
     write_parts,

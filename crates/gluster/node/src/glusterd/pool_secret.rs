@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use threads::{Mutex, MutexGuard};
 
 use super::peers::Secret;
 
@@ -11,20 +11,20 @@ use super::peers::Secret;
 /// call can use it.
 pub struct PoolSecret {
     path: PathBuf,
-    current: RwLock<Secret>,
+    current: Mutex<Secret>,
     invitation_lock: Mutex<()>,
 }
 
 impl PoolSecret {
     /// Wraps the pool's secret, which must be the content of the file at `path`.
     pub fn new(path: PathBuf, secret: Secret) -> Self {
-        Self { path, current: RwLock::new(secret), invitation_lock: Mutex::default() }
+        Self { path, current: Mutex::new(secret), invitation_lock: Mutex::default() }
     }
 
     /// Returns the secret that the pool's servers share. Blocks while [`PoolSecret::replace_between`] is
     /// changing it.
     pub fn current(&self) -> Secret {
-        self.current.read().clone()
+        self.current.lock().clone()
     }
 
     /// Serializes the handling of invitations to join a pool. Each may replace the secret, so two pools must
@@ -39,7 +39,7 @@ impl PoolSecret {
         if let Err(error) = secret.write(&self.path) {
             tracing::error!("cannot save the pool's secret: {error}");
         }
-        *self.current.write() = secret;
+        *self.current.lock() = secret;
     }
 
     /// Replaces the secret that the pool's servers share: runs `before_save`, writes the new secret to its
@@ -53,7 +53,7 @@ impl PoolSecret {
         before_save: impl FnOnce(),
         after_save: impl FnOnce(),
     ) -> io::Result<()> {
-        let mut current = self.current.write();
+        let mut current = self.current.lock();
         before_save();
         secret.write(&self.path)?;
         after_save();

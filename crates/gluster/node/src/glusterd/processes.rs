@@ -3,20 +3,20 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use gluster_api::{Brick, Implementation, Volume};
-use rustix::process::{Pid, Signal};
-use uuid::Uuid;
+use rustix::process::Signal;
+use threads::Instant;
 
 use super::brick_ops;
-use super::detached::{await_start, find_process, spawn_detached, terminate};
+use super::host::{Host, Launch};
 use super::multiplexing::{self, Attached};
 use super::settings::{Settings, brick_volfile_id};
 
@@ -43,9 +43,10 @@ pub struct BrickProcess {
 }
 
 /// Manages this server's brick processes. All its state is in pid files.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Processes {
     settings: Settings,
+    host: Arc<dyn Host>,
     /// This executable, which also runs as `glusterfsd` and the other daemons.
     program: PathBuf,
 }
@@ -57,13 +58,13 @@ pub fn port(arguments: &[String]) -> Option<u16> {
 }
 
 impl Processes {
-    pub fn new(settings: Settings) -> io::Result<Self> {
-        Ok(Self { settings, program: std::env::current_exe()? })
+    pub fn new(settings: Settings, host: Arc<dyn Host>) -> io::Result<Self> {
+        Ok(Self { settings, host, program: std::env::current_exe()? })
     }
 
     /// Manages the processes whose files are where `settings` has them.
     pub fn with_settings(&self, settings: Settings) -> Self {
-        Self { settings, program: self.program.clone() }
+        Self { settings, host: Arc::clone(&self.host), program: self.program.clone() }
     }
 
     /// Finds a brick's running process, whether Lockstep's or GlusterFS's.
@@ -82,12 +83,12 @@ impl Processes {
 
     fn find_brick(&self, volume: &str, brick: &Brick) -> Option<(u32, Vec<String>)> {
         let pid_file = self.settings.brick_pid(volume, brick);
-        match find_process(&pid_file, multiplexing::FLAG) {
+        match self.host.find_process(&pid_file, multiplexing::FLAG) {
             Some(shared) if shared.1.iter().any(|word| word == "--listen") => {
                 multiplexing::is_locked(&pid_file).then_some(shared)
             }
             Some(shared) => multiplexing::has_open(shared.0, &brick.path).then_some(shared),
-            None => find_process(&pid_file, &brick_volfile_id(volume, brick)),
+            None => self.host.find_process(&pid_file, &brick_volfile_id(volume, brick)),
         }
     }
 
@@ -115,7 +116,8 @@ impl Processes {
             let chosen = port.map_or_else(|| self.free_port(), Ok)?;
             match self.start_brick_at(volume, brick, implementation, chosen, is_shared) {
                 // Brick ports are also ephemeral ports, so an outgoing connection can take one before the brick does.
-                Err(_) if port.is_none() && TcpListener::bind(self.settings.listen_at(chosen)).is_err() => {}
+                Err(_)
+                    if port.is_none() && self.host.check_free(self.settings.listen_at(chosen)).is_err() => {}
                 started => return started,
             }
         }
@@ -149,10 +151,10 @@ impl Processes {
             command.arg(self.own_socket(volume, brick));
         }
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        let child = spawn_detached(&mut command)?;
-        let pid = child.id();
-        let is_ready = || is_listening(address) && (!is_shared || multiplexing::is_locked(&pid_file));
-        await_start(child, format!("brick {brick}"), is_ready).map_err(|error| {
+        let is_ready = || self.is_listening(address) && (!is_shared || multiplexing::is_locked(&pid_file));
+        let launch =
+            Launch { command, what: format!("brick {brick}"), record: &|_| Ok(()), is_ready: &is_ready };
+        let pid = self.host.start(launch).map_err(|error| {
             io::Error::new(error.kind(), format!("glusterfsd {error}: see {}", log_path.display()))
         })?;
         if !is_shared {
@@ -165,7 +167,7 @@ impl Processes {
     /// the usual one.
     fn own_socket(&self, volume: &str, brick: &Brick) -> PathBuf {
         let usual = self.settings.brick_socket(volume, brick);
-        if UnixStream::connect(&usual).is_ok() { usual.with_extension("own.socket") } else { usual }
+        if self.host.has_listener(&usual) { usual.with_extension("own.socket") } else { usual }
     }
 
     fn lockstep_brick_command(&self, volume: &str, brick: &Brick, address: SocketAddr) -> Command {
@@ -201,10 +203,9 @@ impl Processes {
         let (from, to) = self.settings.brick_ports;
         let mut last = io::Error::other("no port is free");
         for _ in 0..PORTS_TRIED {
-            let random = Uuid::new_v4().as_u64_pair().1;
-            let port = from + (random % u64::from(to - from + 1)) as u16;
-            match TcpListener::bind(self.settings.listen_at(port)) {
-                Ok(_) => return Ok(port),
+            let port = from + (threads::random() % u64::from(to - from + 1)) as u16;
+            match self.host.check_free(self.settings.listen_at(port)) {
+                Ok(()) => return Ok(port),
                 Err(error) => last = error,
             }
         }
@@ -212,10 +213,8 @@ impl Processes {
     }
 
     /// Sends SIGHUP, which makes a brick of either implementation reload its volfile.
-    pub fn reload(running: BrickProcess) {
-        if let Some(process) = Pid::from_raw(running.pid as i32) {
-            let _ = rustix::process::kill_process(process, Signal::HUP);
-        }
+    pub fn reload(&self, running: BrickProcess) {
+        self.host.signal(running.pid, Signal::HUP);
     }
 
     /// Stops a brick if it is running, and removes its pid file. The other bricks of a shared process stay online.
@@ -227,9 +226,9 @@ impl Processes {
                     return;
                 }
             }
-            running => running.into_iter().for_each(|running| terminate(running.pid)),
+            running => running.into_iter().for_each(|running| self.host.terminate(running.pid)),
         }
-        if UnixStream::connect(&socket).is_err() {
+        if !self.host.has_listener(&socket) {
             let _ = fs::remove_file(socket);
         }
         let _ = fs::remove_file(self.settings.brick_pid(volume, brick));
@@ -239,7 +238,7 @@ impl Processes {
     fn detach_brick(&self, volume: &str, brick: &Brick, running: BrickProcess, socket: &Path) -> bool {
         let outcome = brick_ops::detach(socket, &brick.path);
         if matches!(outcome, Ok(true)) {
-            terminate(running.pid);
+            self.host.terminate(running.pid);
         }
         let until = Instant::now() + DETACH_TIMEOUT;
         while self.brick(volume, brick).is_some() {
@@ -251,10 +250,10 @@ impl Processes {
                     return false;
                 }
                 // The process serves nobody now, but could resume and acknowledge writes to this brick.
-                terminate(running.pid);
+                self.host.terminate(running.pid);
                 break;
             }
-            std::thread::sleep(POLL);
+            threads::sleep(POLL);
         }
         true
     }
@@ -293,15 +292,11 @@ impl Processes {
         command.arg("--log-file").arg(self.settings.logs.join(format!("quota-{name}.log"))).current_dir("/");
         command
     }
-}
 
-fn is_listening(address: SocketAddr) -> bool {
-    let mut to = address;
-    if address.ip().is_unspecified() {
-        to.set_ip(std::net::Ipv4Addr::LOCALHOST.into());
+    fn is_listening(&self, mut address: SocketAddr) -> bool {
+        if address.ip().is_unspecified() {
+            address.set_ip(std::net::Ipv4Addr::LOCALHOST.into());
+        }
+        self.host.accepts(address, Duration::from_secs(1))
     }
-    // A socket that happens to get the probed port as its own connects to itself.
-    TcpStream::connect_timeout(&to, Duration::from_secs(1))
-        .and_then(|probe| probe.local_addr())
-        .is_ok_and(|from| from != to)
 }

@@ -65,7 +65,7 @@ impl Provisional {
         if std::path::Path::new(path).starts_with(&self.local.settings.directory) {
             return Refusal::new("Brick isn't allowed to be created inside glusterd's working directory.");
         }
-        expected_mounts::require_disk(host, path)?;
+        expected_mounts::require_disk(&*self.local.host, host, path)?;
         self.directories.lock().prepare(path, host, volume_id, force, Instant::now() + LIFETIME)
     }
 

@@ -2,7 +2,7 @@
 //! and for the commands that wait for bricks.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_api::bitrot::ServerScrub;
 use gluster_api::rebalance::{NodeReport, NodeState};
@@ -11,6 +11,7 @@ use gluster_api::{
     TableValues, Volume, VolumeState,
 };
 use gluster_engine::pool::{NewBrick, Pool};
+use threads::Instant;
 
 use super::configuration::SETTLE_TIMEOUT;
 use super::local_server::LocalServer;
@@ -217,7 +218,7 @@ impl Queries {
             if late.is_empty() || Instant::now() >= until {
                 return late;
             }
-            std::thread::sleep(POLL);
+            threads::sleep(POLL);
         }
     }
 

@@ -1,7 +1,7 @@
 //! `volume quota`. Limits are xattrs of directories, which a `gluster-quota` process reads and sets as a client of
 //! the volume. The pool records only which directories have them.
 
-use std::io::{self, Write};
+use std::io;
 use std::process::{Output, Stdio};
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use uuid::Uuid;
 
 use super::brick_path::reason;
+use super::host::Host;
 use super::processes::Processes;
 use super::proposer::Proposer;
 
@@ -31,13 +32,14 @@ fn describe(errno: i32) -> String {
 
 /// Switches a volume's quota, and sets and lists its limits.
 pub struct QuotaAdmin {
+    host: Arc<dyn Host>,
     processes: Arc<Processes>,
     proposer: Arc<Proposer>,
 }
 
 impl QuotaAdmin {
-    pub fn new(processes: Arc<Processes>, proposer: Arc<Proposer>) -> Self {
-        Self { processes, proposer }
+    pub fn new(host: Arc<dyn Host>, processes: Arc<Processes>, proposer: Arc<Proposer>) -> Self {
+        Self { host, processes, proposer }
     }
 
     pub fn execute(&self, pool: &Pool, name: &str, command: QuotaCommand) -> Result<Response, Refusal> {
@@ -142,19 +144,15 @@ impl QuotaAdmin {
     fn query(&self, volume: &Volume, query: &QuotaQuery) -> Result<Result<Vec<QuotaRow>, i32>, Refusal> {
         let run = || -> io::Result<Result<Vec<QuotaRow>, i32>> {
             let mut command = self.processes.quota_command(volume);
-            command.arg("query").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-            let mut child = command.spawn()?;
-            let input = serde_json::to_vec(query)?;
-            // The process reads all of its input before it writes.
-            let sent = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(&input));
-            let Output { status, stdout, stderr } = child.wait_with_output()?;
+            command.arg("query").stderr(Stdio::piped());
+            let Output { status, stdout, stderr } = self.host.run(command, &serde_json::to_vec(query)?)?;
             if !status.success() {
                 return Err(io::Error::other(format!(
                     "{status}: {}",
                     String::from_utf8_lossy(&stderr).trim_end()
                 )));
             }
-            sent.and(serde_json::from_slice(&stdout).map_err(io::Error::from))
+            Ok(serde_json::from_slice(&stdout)?)
         };
         run().map_err(|error| Refusal(format!("gluster-quota failed: {error}")))
     }

@@ -15,8 +15,8 @@ use gluster_conf::findings::Component;
 use gluster_engine::pool::Pool;
 use gluster_engine::volgen;
 use gluster_format::quota::QUOTAD_SOCKET;
-use parking_lot::Mutex;
 use rustix::process::{Pid, Signal};
+use threads::Mutex;
 
 use super::consensus::Consensus;
 use super::detached::{await_start, find_process, spawn_detached, terminate};
@@ -45,7 +45,7 @@ impl QuotaProcesses {
     /// Restarts dead quota processes. Never returns.
     pub fn supervise(&self) {
         loop {
-            std::thread::sleep(SUPERVISION_PERIOD);
+            threads::sleep(SUPERVISION_PERIOD);
             if let Some(pool) = self.stored.lock().as_deref() {
                 self.reconcile_locked(pool);
             }

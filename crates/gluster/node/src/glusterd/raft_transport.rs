@@ -1,12 +1,12 @@
 //! Delivers Raft messages, with one thread, queue and connection per peer.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use parking_lot::Mutex;
+use threads::{Instant, Mutex};
 
+use super::bounded_queue::{BoundedQueue, Items};
 use super::consensus::{Consensus, Envelope};
 use super::peer_client::PeerClient;
 use super::peers::{PeerConnection, RAFT};
@@ -22,7 +22,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 pub struct RaftTransport {
     consensus: Arc<Consensus>,
     client: Arc<PeerClient>,
-    queues: Mutex<HashMap<u64, SyncSender<Envelope>>>,
+    queues: Mutex<BTreeMap<u64, BoundedQueue<Envelope>>>,
 }
 
 impl RaftTransport {
@@ -34,12 +34,12 @@ impl RaftTransport {
     pub fn send(&self, envelope: Envelope) {
         let mut queues = self.queues.lock();
         let queue = queues.entry(envelope.to).or_insert_with(|| {
-            let (sender, receiver) = sync_channel(QUEUE_LENGTH);
+            let (sender, receiver) = BoundedQueue::new(QUEUE_LENGTH);
             let (consensus, client) = (Arc::clone(&self.consensus), Arc::clone(&self.client));
-            std::thread::spawn(move || deliver(&consensus, &client, &receiver));
+            threads::spawn(move || deliver(&consensus, &client, receiver));
             sender
         });
-        if let Err(TrySendError::Full(dropped)) = queue.try_send(envelope) {
+        if let Err(dropped) = queue.push(envelope) {
             self.consensus.sent(&dropped, false);
         }
     }
@@ -50,10 +50,10 @@ impl RaftTransport {
     }
 }
 
-fn deliver(consensus: &Consensus, client: &PeerClient, queue: &Receiver<Envelope>) {
+fn deliver(consensus: &Consensus, client: &PeerClient, queue: Items<Envelope>) {
     let mut link = None;
     let mut until: Option<Instant> = None;
-    while let Ok(envelope) = queue.recv() {
+    for envelope in queue {
         let has_arrived = if until.is_some_and(|until| Instant::now() < until) {
             false
         } else {

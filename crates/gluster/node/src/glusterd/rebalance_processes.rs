@@ -15,9 +15,9 @@ use gluster_conf::findings::Component;
 use gluster_conf::options;
 use gluster_conf::store::FileKind;
 use gluster_engine::volgen;
-use parking_lot::Mutex;
+use threads::Mutex;
 
-use super::detached::{find_process, reap, spawn_detached, terminate};
+use super::host::Launch;
 use super::local_server::LocalServer;
 use super::processes::Processes;
 use super::store_files::{self, write_if_changed};
@@ -76,11 +76,11 @@ impl RebalanceProcesses {
             .task
             .as_ref()
             .filter(|task| !task.is_stopped && volume.state == VolumeState::Started && !pool.is_handed_back);
-        if let Some((pid, _)) = find_process(&self.pid_path(volume), "rebalance") {
+        if let Some((pid, _)) = self.local.host.find_process(&self.pid_path(volume), "rebalance") {
             if active.is_some_and(|task| task.id == self.stored_node_state(volume).id) {
                 return Ok(());
             }
-            terminate(pid);
+            self.local.host.terminate(pid);
         }
         // A stale pid file could later match an unrelated process.
         let _ = fs::remove_file(self.pid_path(volume));
@@ -108,17 +108,20 @@ impl RebalanceProcesses {
         command.arg(format!("--commit-hash={}", task.commit_hash()));
         command.arg(format!("--parallelism={}", parallelism(volume)));
         command.args(task.subvolumes_of(self.local.id).iter().map(usize::to_string));
-        let child =
-            spawn_detached(command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log))?;
-        let pid = child.id();
-        reap(child, format!("rebalance of {name}"));
-        fs::write(self.pid_path(volume), format!("{pid}\n")).inspect_err(|_| terminate(pid))
+        command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        let launch = Launch {
+            command,
+            what: format!("rebalance of {name}"),
+            record: &|pid| fs::write(self.pid_path(volume), format!("{pid}\n")),
+            is_ready: &|| true,
+        };
+        self.local.host.start(launch).map(drop)
     }
 
     /// Restarts dead rebalance processes. Never returns.
     pub fn supervise(&self) {
         loop {
-            std::thread::sleep(SUPERVISION_PERIOD);
+            threads::sleep(SUPERVISION_PERIOD);
             let pool = self.local.pool();
             for volume in
                 pool.volumes.iter().filter(|volume| volume.task.as_ref().is_some_and(|task| !task.is_stopped))

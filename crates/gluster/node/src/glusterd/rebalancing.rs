@@ -5,10 +5,10 @@ use std::sync::Arc;
 use gluster_api::rebalance::{RebalanceMode, TaskStatus, aggregate};
 use gluster_api::{Refusal, Request, Response};
 use gluster_engine::pool::{Change, Pool, latest_rebalance};
-use uuid::Uuid;
 
 use super::proposer::Proposer;
 use super::queries::Queries;
+use super::random;
 
 /// Starts and stops a rebalance in the pool's configuration. Each server's reconciler then follows.
 pub struct Rebalancing {
@@ -43,7 +43,7 @@ impl Rebalancing {
     }
 
     pub fn start(&self, pool: &Pool, name: &str, mode: RebalanceMode) -> Result<Response, Refusal> {
-        let id = Uuid::new_v4();
+        let id = random::uuid();
         let change = Change::StartRebalance { volume: name.to_owned(), id, mode };
         pool.clone().apply(&change)?;
         if self.is_rebalancing(name) {

@@ -6,11 +6,11 @@ mod starter;
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
 
 use gluster_api::{Brick, Geometry, Implementation, Volume, VolumeState};
 use gluster_conf::findings::Component;
 use gluster_engine::pool::{Change, Pool};
+use threads::mpsc::Receiver;
 
 use super::brick_supervisor::BrickSupervisor;
 use super::consensus::{Committed, raft_id};

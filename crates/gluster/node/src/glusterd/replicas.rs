@@ -6,10 +6,11 @@ mod inspector;
 mod safety;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_api::{Brick, Refusal, Volume, VolumeState};
 use gluster_engine::pool::NewBrick;
+use threads::Instant;
 
 use super::healing::Healing;
 use super::local_server::LocalServer;
@@ -78,7 +79,7 @@ impl ReplicaSafety {
                 Err(danger) if danger.may_heal && volume.wants_self_heal() && Instant::now() < until => {
                     // If no daemon accepts the request, the check keeps failing.
                     let _ = self.healing.heal(&self.local.pool(), &volume.name, false);
-                    std::thread::sleep(HEAL_POLL);
+                    threads::sleep(HEAL_POLL);
                 }
                 outcome => return outcome,
             }

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_api::bitrot::ServerScrub;
 use gluster_api::{Brick, Implementation, Refusal, Volume, VolumeState};
@@ -14,6 +14,7 @@ use gluster_engine::pool::Pool;
 use gluster_format::Gfid;
 use gluster_format::bitrot::ScrubReport;
 use jiff::Timestamp;
+use threads::Instant;
 use uuid::Uuid;
 
 use super::brick_ops;
@@ -95,7 +96,7 @@ impl Scrubbing {
     pub fn supervise(&self) {
         let mut known: HashMap<String, KnownDamage> = HashMap::new();
         loop {
-            std::thread::sleep(SUPERVISION_PERIOD);
+            threads::sleep(SUPERVISION_PERIOD);
             let pool = self.local.pool();
             self.retire_original_daemons(&pool);
             let mut earlier = std::mem::take(&mut known);

@@ -4,7 +4,6 @@
 //! keeps it until the volume's healing is switched off or the daemon exits.
 
 use std::collections::BTreeMap;
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -16,10 +15,10 @@ use gluster_conf::findings::Component;
 use gluster_engine::pool::Pool;
 use gluster_format::crawl::{CrawlEvent, HealOp};
 use gluster_format::dict::Dict;
-use parking_lot::Mutex;
+use threads::Mutex;
 
 use super::brick_ops;
-use super::detached::{await_start, find_process, spawn_detached, terminate};
+use super::host::Launch;
 use super::local_server::LocalServer;
 use super::processes::Processes;
 
@@ -53,7 +52,7 @@ impl SelfHealDaemon {
     /// Restarts a dead daemon. Never returns.
     pub fn supervise(&self) {
         loop {
-            std::thread::sleep(SUPERVISION_PERIOD);
+            threads::sleep(SUPERVISION_PERIOD);
             self.apply_assignment(&mut self.assignment.lock());
         }
     }
@@ -80,7 +79,7 @@ impl SelfHealDaemon {
 
     /// Stops the daemon that GlusterFS or an earlier release has started for the volume, if there is one.
     pub fn stop_separate_daemon(&self, volume: &Volume) {
-        self.separate_daemon(volume).into_iter().for_each(terminate);
+        self.separate_daemon(volume).into_iter().for_each(|pid| self.local.host.terminate(pid));
     }
 
     /// Stops the volume's daemon if it is GlusterFS's.
@@ -88,17 +87,25 @@ impl SelfHealDaemon {
         let is_original = |pid: &u32| {
             fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program.ends_with("glusterfsd"))
         };
-        self.separate_daemon(volume).into_iter().filter(is_original).for_each(terminate);
+        self.separate_daemon(volume)
+            .into_iter()
+            .filter(is_original)
+            .for_each(|pid| self.local.host.terminate(pid));
     }
 
     fn separate_daemon(&self, volume: &Volume) -> Option<u32> {
-        let (pid, arguments) =
-            find_process(&self.local.settings.self_heal_pid_file(volume), &format!("shd/{}", volume.name))?;
+        let (pid, arguments) = self
+            .local
+            .host
+            .find_process(&self.local.settings.self_heal_pid_file(volume), &format!("shd/{}", volume.name))?;
         arguments.iter().all(|word| word != FLAG).then_some(pid)
     }
 
     fn shared_daemon_of(&self, volume: &Volume) -> Option<u32> {
-        find_process(&self.local.settings.self_heal_pid_file(volume), FLAG).map(|(pid, _)| pid)
+        self.local
+            .host
+            .find_process(&self.local.settings.self_heal_pid_file(volume), FLAG)
+            .map(|(pid, _)| pid)
     }
 
     fn shared_pid_file(&self) -> PathBuf {
@@ -130,7 +137,7 @@ impl SelfHealDaemon {
         for volume in others.into_iter().filter(|volume| self.shared_daemon_of(volume).is_some()) {
             let _ = fs::remove_file(self.local.settings.self_heal_pid_file(volume));
         }
-        let running = || find_process(&self.shared_pid_file(), FLAG).map(|(pid, _)| pid);
+        let running = || self.local.host.find_process(&self.shared_pid_file(), FLAG).map(|(pid, _)| pid);
         let outcome = match served[..] {
             [] => Ok(()),
             _ => self.assign_volumes(running(), &served, assignment),
@@ -140,7 +147,7 @@ impl SelfHealDaemon {
         }
         // A daemon that does not reply may be healing a volume that it should leave alone.
         if served.is_empty() || outcome.is_err() {
-            running().into_iter().for_each(terminate);
+            running().into_iter().for_each(|pid| self.local.host.terminate(pid));
             assignment.accepted = None;
         }
     }
@@ -157,7 +164,7 @@ impl SelfHealDaemon {
         if running.is_some() && assignment.accepted.as_ref() == Some(&wanted) {
             return Ok(());
         }
-        brick_ops::assign_volumes(&self.shared_socket(), &wanted.1)?;
+        brick_ops::assign_volumes(&*self.local.host, &self.shared_socket(), &wanted.1)?;
         for volume in served.iter().filter(|volume| self.shared_daemon_of(volume) != Some(pid)) {
             write_pid_file(&self.local.settings.self_heal_pid_file(volume), pid)?;
         }
@@ -180,17 +187,15 @@ impl SelfHealDaemon {
         ]);
         command.arg("-l").arg(&log).arg("-S").arg(&socket);
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let mut child = spawn_detached(&mut command)?;
-        let pid = child.id();
-        // The pid file comes first, so that a second daemon is never started.
-        if let Err(error) = write_pid_file(&pid_file, pid) {
-            child.kill()?;
-            child.wait()?;
-            return Err(error);
-        }
-        await_start(child, "self-heal daemon".into(), || UnixStream::connect(&socket).is_ok())
-            .map_err(|error| io::Error::other(format!("glustershd {error}: see {}", log.display())))?;
-        Ok(pid)
+        let launch = Launch {
+            command,
+            what: "self-heal daemon".into(),
+            // The pid file comes first, so that a second daemon is never started.
+            record: &|pid| write_pid_file(&pid_file, pid),
+            is_ready: &|| self.local.host.has_listener(&socket),
+        };
+        let started = self.local.host.start(launch);
+        started.map_err(|error| io::Error::other(format!("glustershd {error}: see {}", log.display())))
     }
 
     pub fn heal(&self, name: &str, sets: &[u32], is_full: bool) -> Result<(), Refusal> {
@@ -213,7 +218,7 @@ impl SelfHealDaemon {
 
     fn call(&self, volume: &Volume, sets: &[u32], op: HealOp) -> Result<Vec<u8>, Refusal> {
         let socket = self.socket(volume);
-        brick_ops::heal(&socket, volume, sets, op)
+        brick_ops::heal(&*self.local.host, &socket, volume, sets, op)
             .map_err(|error| Refusal(format!("{}: {error}", socket.display())))
     }
 }

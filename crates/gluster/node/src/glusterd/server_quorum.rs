@@ -5,19 +5,20 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_api::rebalance::RemovalStep;
 use gluster_api::{Brick, Refusal, Request, Volume};
 use gluster_conf::options;
 use gluster_engine::pool::{Peer, Pool};
-use parking_lot::{Mutex, MutexGuard};
+use threads::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use super::local_server::LocalServer;
 use super::processes::Processes;
-use super::resolve;
+use super::{parallel, resolve};
 
 /// A server that takes longer to accept a connection counts as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -121,15 +122,11 @@ pub fn check(local: &LocalServer, pool: &Pool, request: &Request) -> Result<(), 
 
 /// Whether enough servers accept a connection. Blocks for the slowest of them.
 pub fn is_met(local: &LocalServer, pool: &Pool) -> bool {
-    let accepts = |address: IpAddr| {
-        TcpStream::connect_timeout(&SocketAddr::new(address, local.settings.port), CONNECT_TIMEOUT).is_ok()
+    let (host, own, port) = (Arc::clone(&local.host), local.id, local.settings.port);
+    let is_up = move |peer: Peer| {
+        let accepts = |address: IpAddr| host.accepts(SocketAddr::new(address, port), CONNECT_TIMEOUT);
+        peer.id == own || peer.names.iter().flat_map(|name| resolve::addresses(name)).any(accepts)
     };
-    let is_up = |peer: &Peer| {
-        peer.id == local.id || peer.names.iter().flat_map(|name| resolve::addresses(name)).any(accepts)
-    };
-    let up = std::thread::scope(|scope| {
-        let threads: Vec<_> = pool.peers.iter().map(|peer| scope.spawn(move || is_up(peer))).collect();
-        threads.into_iter().filter_map(|thread| thread.join().ok()).filter(|is_up| *is_up).count()
-    });
-    up >= pool.server_quorum()
+    let answers = parallel::map(pool.peers.iter().cloned(), is_up);
+    answers.into_iter().filter(|is_up| *is_up).count() >= pool.server_quorum()
 }

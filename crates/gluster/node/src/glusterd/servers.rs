@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::consensus::raft_id;
 use super::local_server::LocalServer;
+use super::parallel;
 use super::peer_client::PeerClient;
 use super::peer_requests::PeerRequests;
 use super::peers::{PeerReply, PeerRequest};
@@ -24,6 +25,7 @@ pub enum Phase {
 }
 
 /// Reaches every server of the pool in the same way, including this one.
+#[derive(Clone)]
 pub struct Servers {
     local: Arc<LocalServer>,
     client: Arc<PeerClient>,
@@ -49,22 +51,9 @@ impl Servers {
         servers: impl Iterator<Item = Uuid>,
         request: impl Fn(Uuid) -> PeerRequest,
     ) -> Vec<(Uuid, std::io::Result<PeerReply>)> {
-        std::thread::scope(|scope| {
-            let threads: Vec<_> = servers
-                .map(|id| {
-                    let request = request(id);
-                    (id, scope.spawn(move || self.request(id, request)))
-                })
-                .collect();
-            threads
-                .into_iter()
-                .map(|(id, thread)| {
-                    let reply = thread
-                        .join()
-                        .unwrap_or_else(|_| Err(std::io::Error::other("the request thread panicked")));
-                    (id, reply)
-                })
-                .collect()
+        let own = self.clone();
+        parallel::map(servers.map(|id| (id, request(id))), move |(id, request)| {
+            (id, own.request(id, request))
         })
     }
 

@@ -17,21 +17,14 @@ use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Malformed, program};
 use gluster_rpc::{Connection, LogLimit, Outcome, ProgramTable, Service, TlsConfig};
 use parking_lot::Mutex;
-use uuid::Uuid;
 
-use super::consensus::Consensus;
 use super::local_server::LocalServer;
-use super::membership::Membership;
-use super::peer_admin::PeerAdmin;
-use super::peer_client::PeerClient;
-use super::peer_requests::PeerRequests;
-use super::peers::{self, SessionAuth};
-use super::pool_secret::PoolSecret;
+use super::peer_service::{PeerService, PeerSession};
 use super::processes::Processes;
 use super::snapshots::{SnapshotDaemons, SnapshotOrders, SnapshotServing};
 use super::volfiles::{self, Volfiles};
 use super::watchers::Watchers;
-use super::{holding, local_user, resolve};
+use super::{holding, local_user, peers, resolve};
 
 /// The RPC programs that DUMP lists. The first three have upstream's names, and the fourth is the peer
 /// protocol.
@@ -49,8 +42,7 @@ const EACCES: i32 = 13;
 /// The state of one connection.
 #[derive(Default)]
 pub struct Session {
-    /// Authenticates the connection's later calls, and has the UUID that the caller claims. Set by HELLO.
-    peer: Mutex<Option<(SessionAuth, Option<Uuid>)>>,
+    peer: Mutex<PeerSession>,
     /// The node's certificate and authorities at the time of STARTTLS.
     context: OnceLock<Arc<tls::Context>>,
     has_called: AtomicBool,
@@ -59,18 +51,13 @@ pub struct Session {
 /// Serves the RPC programs of `glusterd`.
 pub struct ManagementService {
     pub(super) local: Arc<LocalServer>,
-    pub(super) consensus: Arc<Consensus>,
-    pub(super) secret: Arc<PoolSecret>,
     pub(super) processes: Arc<Processes>,
     pub(super) watchers: Arc<Watchers>,
-    pub(super) client: Arc<PeerClient>,
-    pub(super) membership: Arc<Membership>,
     pub(super) volfiles: Arc<Volfiles>,
     pub(super) snapshots: Arc<SnapshotServing>,
     pub(super) snapshot_daemons: Arc<SnapshotDaemons>,
     pub(super) snapshot_orders: Arc<SnapshotOrders>,
-    pub(super) peer_requests: Arc<PeerRequests>,
-    pub(super) peer_admin: Arc<PeerAdmin>,
+    pub(super) peers: PeerService,
 }
 
 fn reply_with<'a>(value: &impl Xdr<'a>) -> Outcome {

@@ -109,7 +109,7 @@ impl StoreWriter {
             let has_changed =
                 self.generated.write(&path, self.volfiles.brick_volfile(volume, brick, release))?;
             if let Some(running) = running.filter(|_| has_changed) {
-                Processes::reload(running);
+                self.processes.reload(running);
             }
         }
         if let Some(brick) = store::thin_arbiter_brick(volume) {

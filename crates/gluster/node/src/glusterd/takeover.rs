@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::settings::Settings;
 use super::store_files::{read, write_atomically};
-use super::{geo, snapshots};
+use super::{geo, random, snapshots};
 
 /// Reads this server's UUID (`MYUUID`) from `glusterd.info`, or creates one.
 pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
@@ -33,7 +33,7 @@ pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
         let is_alone = ["vols", "peers"].iter().all(is_empty);
         ensure!(is_alone, "{}: `UUID=` is missing or is not a UUID", path.display());
     }
-    let id = Uuid::new_v4();
+    let id = random::uuid();
     write_atomically(&path, store::identity(id).to_string().as_bytes(), 0o600)
         .with_context(|| path.display().to_string())?;
     Ok(id)

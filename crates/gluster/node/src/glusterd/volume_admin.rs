@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use gluster_api::{BrickSpec, Geometry, Refusal, VolumeState, outcome};
 use gluster_engine::pool::{Change, NewVolume, Pool};
-use uuid::Uuid;
 
 use super::local_server::LocalServer;
 use super::peers::PeerRequest;
 use super::proposer::{Checks, Proposer};
 use super::queries::Queries;
 use super::servers::{Phase, Servers};
-use super::{brick_directories, resolve};
+use super::{brick_directories, random, resolve};
 
 /// Executes the commands that change a volume's state.
 pub struct VolumeAdmin {
@@ -45,14 +44,14 @@ impl VolumeAdmin {
             return Refusal::new(format!("Volume {name} already exists"));
         }
         let bricks = resolve::bricks(pool, self.local.id, bricks)?;
-        let id = Uuid::new_v4();
+        let id = random::uuid();
         let new = NewVolume {
             name: name.clone(),
             id,
             geometry,
             bricks: bricks.clone(),
-            user: Uuid::new_v4().to_string(),
-            password: Uuid::new_v4().to_string(),
+            user: random::uuid().to_string(),
+            password: random::uuid().to_string(),
             force,
             thin_arbiter,
         };

@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_format::program::Callback;
 use gluster_rpc::Connection;
-use parking_lot::{Mutex, MutexGuard};
+use threads::{Instant, Mutex, MutexGuard};
 use xxhash_rust::xxh64::xxh64;
 
 use super::local_server::LocalServer;
@@ -31,7 +31,7 @@ fn wait_until(timeout: Duration, is_done: impl Fn() -> bool) -> bool {
         if Instant::now() >= deadline {
             return false;
         }
-        std::thread::sleep(POLL);
+        threads::sleep(POLL);
     }
     true
 }

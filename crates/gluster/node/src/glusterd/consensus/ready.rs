@@ -102,6 +102,7 @@ impl RaftDriver {
                 let outcome = self.node.mut_store().apply_change(&proposal.change);
                 if outcome.is_ok() {
                     self.change_members(&entry);
+                    self.host.applied(entry.index, &proposal.change, self.node.store().pool());
                     changes.push(proposal.change);
                 }
                 if let Some(reply) = self.proposals.take_applied(proposal.id, now) {

@@ -12,6 +12,7 @@ use socket2::{Domain, Socket, Type};
 use tls::{ChannelBinding, Context, Mode, NodeTls, Stream};
 
 use super::{PROGRAM, STARTTLS, read_parts, write_parts};
+use crate::glusterd::host::Host;
 
 /// How long a reachable server may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -20,8 +21,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The two ends of a connection to another server.
-#[derive(Debug)]
 pub struct Route {
+    pub host: Arc<dyn Host>,
     /// The other server's address and management port.
     pub to: SocketAddr,
     /// This server's bind address, if configured. Peers know the server by that address, so it is also the
@@ -39,17 +40,30 @@ pub fn is_superseded(node: &NodeTls, context: &Arc<Context>) -> bool {
 }
 
 /// A connection to another server that carries one call at a time.
-pub(super) struct Channel {
+pub trait Channel: Send {
+    fn is_encrypted(&self) -> bool;
+
+    /// `None` unless the connection uses the node certificates.
+    fn binding(&self) -> io::Result<Option<ChannelBinding>>;
+
+    /// Whether a new connection might be protected differently. The other server can get a certificate at any time.
+    fn is_outdated(&self, node: &NodeTls) -> bool;
+
+    /// Makes one call, whose arguments and results are sequences of byte strings.
+    fn exchange(&mut self, procedure: u32, parts: &[&[u8]]) -> io::Result<Vec<Vec<u8>>>;
+}
+
+pub struct TcpChannel {
     stream: Stream,
     /// Set if the stream uses the node certificates.
     context: Option<Arc<Context>>,
     xid: u32,
 }
 
-impl Channel {
+impl TcpChannel {
     /// Connects from the source port `port`, or from any port if it is 0. A node with a certificate stays in the
     /// clear only if the server says that it has none, and never after a timeout or a failed handshake.
-    pub(super) fn open(route: &Route, port: u16) -> io::Result<Self> {
+    pub fn open(route: &Route, port: u16) -> io::Result<Self> {
         let management = route.secure_access.as_deref().map(TlsConfig::context).transpose()?;
         let mut socket = connect(route, port)?;
         let mode = route.node_tls.mode();
@@ -64,27 +78,26 @@ impl Channel {
         }
         Ok(Self { stream: Stream::new(socket, management.as_ref().or(context.as_ref()))?, context, xid: 0 })
     }
+}
 
-    pub(super) const fn is_encrypted(&self) -> bool {
+impl Channel for TcpChannel {
+    fn is_encrypted(&self) -> bool {
         self.stream.is_encrypted()
     }
 
-    /// `None` unless the stream uses the node certificates.
-    pub(super) fn binding(&self) -> io::Result<Option<ChannelBinding>> {
+    fn binding(&self) -> io::Result<Option<ChannelBinding>> {
         let too_old = || io::Error::other("the server chose TLS 1.2, but peer calls need TLS 1.3");
         self.context.as_ref().map(|_| self.stream.channel_binding().ok_or_else(too_old)).transpose()
     }
 
-    /// Whether a new connection might be protected differently. The other server can get a certificate at any time.
-    pub(super) fn is_outdated(&self, node: &NodeTls) -> bool {
+    fn is_outdated(&self, node: &NodeTls) -> bool {
         match &self.context {
             Some(context) => is_superseded(node, context),
             None => !self.is_encrypted() && node.mode() != Mode::Off,
         }
     }
 
-    /// Makes one call, whose arguments and results are sequences of byte strings.
-    pub(super) fn exchange(&mut self, procedure: u32, parts: &[&[u8]]) -> io::Result<Vec<Vec<u8>>> {
+    fn exchange(&mut self, procedure: u32, parts: &[&[u8]]) -> io::Result<Vec<Vec<u8>>> {
         self.xid = self.xid.wrapping_add(1);
         let mut arguments: Vec<u8> = Vec::new();
         write_parts(parts, &mut arguments);

@@ -33,7 +33,7 @@ pub struct PeerConnection {
     route: Route,
     own: Uuid,
     secret: Secret,
-    channel: Channel,
+    channel: Box<dyn Channel>,
     auth: SessionAuth,
     has_called: bool,
 }
@@ -49,8 +49,8 @@ fn until_executed<T>(attempt: impl FnMut(usize) -> io::Result<Option<T>>) -> io:
 }
 
 /// Connects, exchanges nonces, and verifies that the other server knows the secret.
-fn greet(route: &Route, own: Uuid, secret: &Secret) -> io::Result<(Channel, SessionAuth)> {
-    let mut channel = Channel::open(route, 0)?;
+fn greet(route: &Route, own: Uuid, secret: &Secret) -> io::Result<(Box<dyn Channel>, SessionAuth)> {
+    let mut channel = route.host.connect(route, 0)?;
     let nonce = random();
     let answer = channel.exchange(HELLO, &[own.as_bytes(), &nonce])?;
     let [other, proof] = &answer[..] else { return Err(malformed_reply()) };
@@ -89,7 +89,7 @@ impl PeerConnection {
         Ok(Self { route, own, secret: secret.clone(), channel, auth, has_called: false })
     }
 
-    pub const fn is_encrypted(&self) -> bool {
+    pub fn is_encrypted(&self) -> bool {
         self.channel.is_encrypted()
     }
 
@@ -131,7 +131,7 @@ impl PeerConnection {
 
 /// Makes a call that needs no HELLO, on a connection of its own.
 fn call_as_stranger<T: DeserializeOwned>(
-    open: impl Fn() -> io::Result<Channel>,
+    open: impl Fn() -> io::Result<Box<dyn Channel>>,
     procedure: u32,
     request: &impl Serialize,
 ) -> io::Result<T> {
@@ -160,7 +160,7 @@ pub fn send_request(
 /// # Errors
 /// If no valid reply arrives.
 pub fn send_invitation(route: Route, invitation: &Invitation) -> io::Result<InvitationReply> {
-    call_as_stranger(|| Channel::open(&route, 0), JOIN, invitation)
+    call_as_stranger(|| route.host.connect(&route, 0), JOIN, invitation)
 }
 
 /// Asks a server of a pool to invite this one again. Connects from a privileged port, to show that the caller
@@ -173,7 +173,7 @@ pub fn send_rejoin_request(route: Route, request: &RejoinRequest) -> io::Result<
         matches!(error.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::AddrNotAvailable)
     };
     let open = || {
-        let mut attempts = PRIVILEGED_PORTS.map(|port| Channel::open(&route, port));
+        let mut attempts = PRIVILEGED_PORTS.map(|port| route.host.connect(&route, port));
         attempts.find(|attempt| !attempt.as_ref().is_err_and(is_taken)).ok_or(io::ErrorKind::AddrInUse)?
     };
     call_as_stranger(open, REJOIN, request)

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use tls::node::{NODE_FILE, REQUIRED_FILE};
 
 use super::*;
+use crate::glusterd::host::System;
 
 fn serve(mut stream: TcpStream, secret: &Secret, calls: &Sender<u32>, unknown: Option<AcceptError>) {
     let mut auth = None;
@@ -52,7 +53,11 @@ fn start(secret: Secret, unknown: Option<AcceptError>) -> (Route, TempDir, Recei
         }
     });
     let node_tls = Box::leak(Box::new(tls::NodeTls::new(directory.path())));
-    (Route { to, from: None, secure_access: None, node_tls }, directory, calls)
+    (
+        Route { host: std::sync::Arc::new(System), to, from: None, secure_access: None, node_tls },
+        directory,
+        calls,
+    )
 }
 
 #[test]

@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use gluster_api::{Brick, Implementation, Volume, VolumeState};
 use gluster_engine::pool::Change;
+use threads::mpsc::{Receiver, RecvTimeoutError};
 use uuid::Uuid;
 
 use super::absent_brick::AbsentBrick;
@@ -86,8 +86,8 @@ impl BrickStarter {
         self.waiting.retain(|(id, _)| *id != volume.id);
         self.absent.retain(|(id, ..)| *id != volume.id);
         for brick in bricks {
-            let watch = AbsentBrick::watch(Path::new(&brick.path));
-            let marked = expected_mounts::require_disk(&brick.host, &brick.path)
+            let watch = AbsentBrick::watch(&*self.local.host, Path::new(&brick.path));
+            let marked = expected_mounts::require_disk(&*self.local.host, &brick.host, &brick.path)
                 .map_err(anyhow::Error::from)
                 .and_then(|()| brick_path::require_mark(&brick.path, volume.id, force));
             if marked.is_err() || !brick_path::is_marked(&brick.path, volume.id) {
@@ -127,7 +127,7 @@ impl BrickStarter {
         let pool = self.local.pool();
         let mut waiting = std::mem::take(&mut self.waiting);
         self.absent.retain_mut(|(id, brick, watch)| {
-            let has_appeared = watch.has_moved() && brick_path::is_marked(&brick.path, *id);
+            let has_appeared = watch.has_moved(&*self.local.host) && brick_path::is_marked(&brick.path, *id);
             waiting.extend(has_appeared.then(|| (*id, brick.clone())));
             !has_appeared
                 && pool.volumes.iter().any(|volume| volume.id == *id && volume.bricks.contains(brick))

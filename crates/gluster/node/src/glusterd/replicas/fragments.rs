@@ -155,7 +155,7 @@ impl ReplicaSafety {
         let mut examples: Vec<String> = Vec::new();
         for attempt in 0..=REREADS {
             if attempt > 0 {
-                std::thread::sleep(REREAD_PAUSE);
+                threads::sleep(REREAD_PAUSE);
             }
             let mut by_inode = vec![Vec::new(); gfids.len()];
             examples.clear();

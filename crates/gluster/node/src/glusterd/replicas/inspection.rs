@@ -6,7 +6,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_brick::UNLINK_DIRECTORY;
 use gluster_format::bitrot::{BAD_FILE, QUARANTINE};
@@ -15,6 +15,7 @@ use gluster_format::{Gfid, ROOT};
 use observe::text::count;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
+use threads::Instant;
 use uuid::Uuid;
 
 /// The time limit for scanning a brick's heal index. It is shorter than the time for which the requesting

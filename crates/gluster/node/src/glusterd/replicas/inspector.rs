@@ -10,13 +10,14 @@ use uuid::Uuid;
 use super::inspection::PendingHeals;
 use super::safety::Presence;
 use super::{Inspection, Replica};
-use crate::glusterd::brick_path;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peer_client::PeerClient;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 use crate::glusterd::processes::Processes;
+use crate::glusterd::{brick_path, parallel};
 
 /// Reads a local brick's disk directly, and asks the other servers for theirs.
+#[derive(Clone)]
 pub struct Inspector {
     local: Arc<LocalServer>,
     processes: Arc<Processes>,
@@ -30,16 +31,11 @@ impl Inspector {
 
     /// Reads the heal state of all bricks of a replica set from their servers, in parallel.
     pub fn inspect<'a>(&self, volume: &Volume, set: &'a [Brick]) -> Vec<Replica<'a>> {
-        std::thread::scope(|scope| {
-            let threads: Vec<_> =
-                set.iter().map(|brick| scope.spawn(move || self.presence(volume, brick, set))).collect();
-            let replicas = set.iter().zip(threads).enumerate().map(|(index, (brick, thread))| Replica {
-                brick,
-                is_arbiter: volume.is_arbiter(index),
-                presence: thread.join().unwrap_or(Presence::Unmanaged),
-            });
-            replicas.collect()
-        })
+        let (own, asked, bricks) = (self.clone(), volume.clone(), set.to_vec());
+        let found = parallel::map(0..set.len(), move |index| own.presence(&asked, &bricks[index], &bricks));
+        let replica =
+            |(index, (brick, presence))| Replica { brick, is_arbiter: volume.is_arbiter(index), presence };
+        set.iter().zip(found).enumerate().map(replica).collect()
     }
 
     /// Reads the heal state of a brick of this server, or of a directory that is to become one.

@@ -1,38 +1,16 @@
-//! The serving side of the peer protocol.
+//! Carries the peer protocol over RPC, and negotiates its TLS.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use gluster_format::Malformed;
 use gluster_format::rpc::AcceptError;
 use gluster_format::xdr::Reader;
 use gluster_rpc::{Connection, Outcome};
 use tls::{ChannelBinding, Mode, NodeTls};
-use uuid::Uuid;
 
 use super::{ManagementService, Session, is_local, is_local_root};
-use crate::glusterd::peers::{self, SessionAuth, random, read_parts, write_parts};
-
-/// Why glusterd closes a connection on which it received a call of its server-to-server protocol. The message
-/// is worded to follow the remote address in a log line.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum PeerCallError {
-    #[error(transparent)]
-    Xdr(#[from] Malformed),
-    #[error(transparent)]
-    Json(#[from] serde_json::Error),
-    #[error(transparent)]
-    RaftMessage(#[from] prost::DecodeError),
-    #[error("is an unprivileged local user, and sent a pool invitation")]
-    UnprivilegedInvitation,
-    #[error("sent a request to rejoin over the Unix socket")]
-    RejoinOverUnixSocket,
-    #[error("sent a peer request before HELLO")]
-    NoHello,
-    #[error("does not know the pool's secret")]
-    WrongSecret,
-    #[error("uses TLS 1.2, but peer calls need TLS 1.3")]
-    OldTls,
-}
+use crate::glusterd::peer_service::{Caller, PeerCallError};
+use crate::glusterd::peers::{self, read_parts, write_parts};
 
 fn start_tls(connection: &Connection<Session>) -> Outcome {
     let context = NodeTls::system().context();
@@ -42,10 +20,30 @@ fn start_tls(connection: &Connection<Session>) -> Outcome {
     Outcome::StartTls(context)
 }
 
-/// `None` without STARTTLS.
-fn binding(connection: &Connection<Session>) -> Result<Option<ChannelBinding>, PeerCallError> {
-    let context = connection.session().context.get();
-    context.map(|_| connection.channel_binding().ok_or(PeerCallError::OldTls)).transpose()
+fn reply(parts: &[Vec<u8>]) -> Outcome {
+    let parts: Vec<&[u8]> = parts.iter().map(Vec::as_slice).collect();
+    let mut bytes = Vec::new();
+    write_parts(&parts, &mut bytes);
+    Outcome::Reply(bytes, Vec::new())
+}
+
+impl Caller for Connection<Session> {
+    fn address(&self) -> Option<SocketAddr> {
+        self.peer
+    }
+
+    fn binding(&self) -> Result<Option<ChannelBinding>, PeerCallError> {
+        let context = self.session().context.get();
+        context.map(|_| self.channel_binding().ok_or(PeerCallError::OldTls)).transpose()
+    }
+
+    fn is_unprivileged_user(&self) -> bool {
+        is_local(self) && !is_local_root(self)
+    }
+
+    fn identify(&self) {
+        Connection::identify(self);
+    }
 }
 
 impl ManagementService {
@@ -57,70 +55,21 @@ impl ManagementService {
         from: Reader<'_>,
     ) -> Result<Outcome, PeerCallError> {
         let parts = read_parts(from)?;
-        let reply = |parts: &[&[u8]]| {
-            let mut bytes = Vec::new();
-            write_parts(parts, &mut bytes);
-            Ok(Outcome::Reply(bytes, Vec::new()))
-        };
-        let mut peer = connection.session().peer.lock();
+        let mut session = connection.session().peer.lock();
         let mode = NodeTls::system().mode();
-        match (procedure, &parts[..]) {
-            (peers::STARTTLS, []) if connection.is_in_clear() && mode != Mode::Off => {
-                Ok(start_tls(connection))
-            }
-            _ if connection.is_in_clear() && mode == Mode::Required => Ok(Outcome::NeedsTls),
-            (peers::HELLO, [caller, nonce]) => {
-                let own = random();
-                let auth = SessionAuth::new(&self.secret.current(), nonce, &own, binding(connection)?);
-                let proof = auth.proof();
-                *peer = Some((auth, Uuid::from_slice(caller).ok()));
-                reply(&[&own, &proof])
-            }
-            _ if connection
-                .session()
-                .context
-                .get()
-                .is_some_and(|context| peers::is_superseded(NodeTls::system(), context)) =>
-            {
-                reply(&[])
-            }
-            (peers::JOIN, _) if is_local(connection) && !is_local_root(connection) => {
-                Err(PeerCallError::UnprivilegedInvitation)
-            }
-            (peers::JOIN, [invitation]) => {
-                let invitation = serde_json::from_slice(invitation)?;
-                let invitation_reply =
-                    self.membership.handle_invitation(&invitation, connection.peer.map(|peer| peer.ip()));
-                reply(&[&serde_json::to_vec(&invitation_reply)?])
-            }
-            (peers::REJOIN, [rejoin_request]) => {
-                let rejoin_request = serde_json::from_slice(rejoin_request)?;
-                let rejoin_reply = self.peer_admin.handle_rejoin_request(
-                    rejoin_request,
-                    connection.peer.ok_or(PeerCallError::RejoinOverUnixSocket)?,
-                );
-                reply(&[&serde_json::to_vec(&rejoin_reply)?])
-            }
-            (peers::RAFT | peers::REQUEST, [tag, body]) => {
-                let (auth, caller): &mut (SessionAuth, Option<Uuid>) =
-                    peer.as_mut().ok_or(PeerCallError::NoHello)?;
-                if !auth.verify_call(procedure, body, tag) {
-                    return Err(PeerCallError::WrongSecret);
-                }
-                connection.identify();
-                if let (Some(id), Some(address)) = (caller.take(), connection.peer) {
-                    self.client.record_address(id, address.ip().to_canonical());
-                }
-                let answer = if procedure == peers::RAFT {
-                    self.consensus.receive(body)?;
-                    Vec::new()
-                } else {
-                    let request = serde_json::from_slice(body)?;
-                    serde_json::to_vec(&self.peer_requests.handle(request))?
-                };
-                reply(&[&auth.sign_reply(&answer), &answer])
-            }
-            _ => Ok(Outcome::Rejected(AcceptError::Procedure)),
+        if connection.is_in_clear() && mode != Mode::Off && procedure == peers::STARTTLS && parts.is_empty() {
+            return Ok(start_tls(connection));
         }
+        if connection.is_in_clear() && mode == Mode::Required {
+            return Ok(Outcome::NeedsTls);
+        }
+        let context = connection.session().context.get();
+        if procedure != peers::HELLO
+            && context.is_some_and(|context| peers::is_superseded(NodeTls::system(), context))
+        {
+            return Ok(reply(&[]));
+        }
+        let results = self.peers.serve(&mut session, connection, procedure, &parts)?;
+        Ok(results.map_or(Outcome::Rejected(AcceptError::Procedure), |parts| reply(&parts)))
     }
 }

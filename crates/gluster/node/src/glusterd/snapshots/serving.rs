@@ -206,7 +206,9 @@ impl SnapshotServing {
     fn apply_volfile(&self, snapshot: &Snapshot, brick: &Brick) {
         let processes = self.processes(snapshot);
         match processes.brick(&snapshot.volume.name, brick) {
-            Some(running) if running.implementation == Implementation::Lockstep => Processes::reload(running),
+            Some(running) if running.implementation == Implementation::Lockstep => {
+                self.processes.reload(running)
+            }
             Some(_) => processes.stop_brick(&snapshot.volume.name, brick),
             None => {}
         }

@@ -1,0 +1,121 @@
+//! The part of `glusterd` that manages the pool, its volumes and their bricks. It has no listening sockets and no
+//! signal handlers, so several can run in one simulation.
+
+use std::io;
+use std::sync::Arc;
+
+use anyhow::{Context, bail};
+use gluster_api::{Request, Response};
+use gluster_engine::pool::Pool;
+use threads::mpsc::channel;
+use uuid::Uuid;
+
+use super::configuration::Configuration;
+use super::consensus::{Consensus, RaftStorage};
+use super::hooks::Hooks;
+use super::host::Host;
+use super::jobs::Jobs;
+use super::local_server::LocalServer;
+use super::peer_service::PeerService;
+use super::peers::Secret;
+use super::settings::Settings;
+use super::{raft_log_path, secret_path, takeover};
+
+/// A running `glusterd`, without the threads for snapshots, geo-replication and scrubbing.
+pub struct Manager {
+    pub(super) jobs: Jobs,
+    pub(super) consensus: Arc<Consensus>,
+}
+
+/// Runs `task` for a job on a named thread that is never joined.
+fn spawn<J: Send + Sync + 'static>(
+    name: &str,
+    job: &Arc<J>,
+    task: impl FnOnce(Arc<J>) + Send + 'static,
+) -> io::Result<()> {
+    let job = Arc::clone(job);
+    threads::spawn_named(name, move || task(job))
+}
+
+impl Manager {
+    /// Loads the pool from the working directory, which no other daemon may use, and starts the threads.
+    ///
+    /// # Errors
+    /// If the stored state cannot be read or written.
+    pub fn start(settings: Settings, host: Arc<dyn Host>, force_new_pool: bool) -> anyhow::Result<Self> {
+        let directory = settings.directory.join("lockstep");
+        std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
+        let id = takeover::identity(&settings)?;
+        let (storage, secret) = load_pool(&settings, id, force_new_pool)?;
+        let (committed, committed_receiver) = channel();
+        let hooks =
+            Hooks::start(&settings.directory).context("cannot create the directories of the hook scripts")?;
+        let (consensus, raft_thread) = Consensus::new(storage)?;
+        let consensus = Arc::new(consensus);
+        let local = LocalServer { id, settings, host, configuration: Configuration::new(committed) };
+        let (jobs, raft_host, reconciler) = Jobs::new(local, Arc::clone(&consensus), secret)?;
+        raft_thread.start(raft_host);
+        threads::spawn_named("reconciler", move || reconciler.run(&committed_receiver, &hooks))?;
+        spawn("rebalance", &jobs.rebalance, |job| job.supervise())?;
+        spawn("quota", &jobs.quota, |job| job.supervise())?;
+        spawn("self-heal", &jobs.self_heal, |job| job.supervise())?;
+        spawn("peer-monitor", &jobs.peer_monitor, |job| job.run())?;
+        spawn("protocol", &jobs.protocol, |job| job.follow_upgrades())?;
+        spawn("provisional", &jobs.provisional, |job| job.supervise())?;
+        spawn("server-quorum", &jobs.bricks, |job| job.enforce_server_quorum())?;
+        spawn("rejoining", &jobs.membership, |job| job.rejoin_if_lost())?;
+        Ok(Self { jobs, consensus })
+    }
+
+    pub fn id(&self) -> Uuid {
+        self.jobs.commands.local.id
+    }
+
+    /// The configuration as far as this server has applied it.
+    pub fn pool(&self) -> Arc<Pool> {
+        self.jobs.commands.local.pool()
+    }
+
+    /// Executes a request of the CLI that runs as the process `pid`.
+    pub fn execute(&self, pid: u32, request: Request) -> Response {
+        self.jobs.commands.handle(pid, request)
+    }
+
+    pub fn peer_service(&self) -> &PeerService {
+        &self.jobs.service.peers
+    }
+}
+
+/// Loads the Raft log that holds the pool's configuration, and the pool's shared secret. A server that is not
+/// a member of a pool gets a new secret and a new log, which imports any volumes from upstream `glusterd`'s
+/// files.
+fn load_pool(settings: &Settings, id: Uuid, force_new_pool: bool) -> anyhow::Result<(RaftStorage, Secret)> {
+    let path = raft_log_path(settings);
+    let storage = RaftStorage::read(&path, id).with_context(|| path.display().to_string())?;
+    let secret = Secret::read(&secret_path(settings)).with_context(|| "cannot read the pool's secret")?;
+    let (storage, secret) = match (storage, secret) {
+        (Some(storage), Some(secret)) if storage.is_member() && !storage.is_handed_back() => {
+            (if force_new_pool { storage.into_new_pool() } else { storage }, secret)
+        }
+        (Some(_), None) => bail!(
+            "{} exists, but the file `secret` beside it is missing; copy it from another server",
+            path.display()
+        ),
+        _ => {
+            let secret = Secret::new();
+            secret.write(&secret_path(settings))?;
+            let storage = match takeover::pool(settings, id)? {
+                Some(pool) => {
+                    tracing::info!(
+                        "serving the volumes of GlusterFS's glusterd; 'gluster adopt' takes them over"
+                    );
+                    RaftStorage::non_voter(&path, id, pool)
+                }
+                None => RaftStorage::alone(&path, id, takeover::op_version(settings)?),
+            };
+            (storage, secret)
+        }
+    };
+    storage.write().with_context(|| path.display().to_string())?;
+    Ok((storage, secret))
+}
