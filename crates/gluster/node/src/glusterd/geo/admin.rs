@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::participant::{GeoReply, GeoRequest};
 use super::preparation::Preparation;
-use super::{DIRECTORY, RELAY_PROTOCOL, accounts, gateways, keys};
+use super::{DIRECTORY, RELAY_PROTOCOL, accounts, authorized_keys, gateways, keys};
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 use crate::glusterd::proposer::Proposer;
@@ -82,7 +82,9 @@ impl GeoAdmin {
     /// Installs a file of keys on all servers. Its name, which root has typed, decides to which volume the account
     /// is admitted. Its content may come from that account.
     fn authorize(&self, pool: &Pool, user: String, file: &str) -> anyhow::Result<Option<String>> {
-        let keys = keys::read(&keys::path(&self.local.settings.directory, file)?)?;
+        let path = keys::path(&self.local.settings.directory, file)?;
+        let keys = keys::read(&path)?;
+        authorized_keys::check(&keys).with_context(|| path.display().to_string())?;
         let names = pool.volumes.iter().map(|volume| volume.name.as_str());
         let named: Vec<&str> =
             names.filter(|name| user != "root" && keys::is_pushed_for(file, name)).collect();

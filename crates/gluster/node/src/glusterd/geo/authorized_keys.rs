@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 /// The start of a confined line. It leaves the key no useful port to listen on.
 const CONFINED: &str = r#"permitlisten="localhost:1","#;
@@ -82,6 +82,20 @@ pub fn confine(keys: &str, socket: &Path) -> String {
         entry.line() + "\n"
     };
     keys.lines().map(confine).collect()
+}
+
+/// Refuses a text that is not a list of public keys. The account will be able to read it, and may have made root
+/// copy a secret file through a symbolic link.
+pub fn check(keys: &str) -> anyhow::Result<()> {
+    ensure!(!keys.trim().is_empty(), "the file has no keys");
+    for (line, number) in keys.lines().map(str::trim).zip(1_u64..) {
+        let is_ignored = line.is_empty() || line.starts_with('#');
+        ensure!(
+            is_ignored || Entry::parse(line).key().is_some(),
+            "line {number} is not a public key for SSH"
+        );
+    }
+    Ok(())
 }
 
 pub fn has_confined(keys: &str) -> bool {
@@ -186,6 +200,14 @@ mod tests {
         home.install(&confined);
         assert_eq!(home.install(KEY), KEY);
         assert_eq!(home.install(&confined), KEY);
+    }
+
+    #[test]
+    fn only_public_keys_are_accepted() {
+        assert!(check(&format!("# near\n\n{KEY}")).is_ok());
+        assert!(check("\n").is_err());
+        let error = check(&format!("{KEY}root:hash:1:::::\n")).unwrap_err();
+        assert_eq!(error.to_string(), "line 2 is not a public key for SSH");
     }
 
     #[test]

@@ -99,7 +99,8 @@ pub fn admission(session: &Session) -> String {
     let user = &session.secondary.user;
     let name = pushed_name(session);
     format!(
-        "To admit {user} on all servers, run as root on {}: cp ~{user}/{name} /var/lib/glusterd/{DIRECTORY}/ && \
+        "To admit {user} on all servers, run as root on {}: install -D -t /var/lib/glusterd/{DIRECTORY} \
+         ~{user}/{name} && \
          gluster system:: copy file /{DIRECTORY}/{name} && \
          gluster system:: execute add_secret_pub {user} {DIRECTORY}/{name}",
         session.secondary.host
