@@ -1,5 +1,6 @@
 //! Geo-replication: what arrives and how soon, faults, a failover, and a session that changes hands.
 
+mod access;
 mod last_copies;
 mod sites;
 
@@ -34,7 +35,15 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("geo-of-shards-to-the-original", |_| arrives(GlusterFs, "replica 3 arbiter 1", SHARDS)),
     scenario("geo-through-faults-of-replicas", |_| through_faults("replica 3", SHARDS)),
     scenario("geo-through-faults-of-fragments", |_| through_faults("disperse 3 redundancy 1", &[])),
-    scenario("geo-through-an-account-with-tls", |_| account_and_tls()),
+    scenario("geo-access-of-an-account-with-a-certificate", |_| account_and_tls()),
+    scenario("geo-access-of-an-admitted-account", |_| access::admitted_account()),
+    scenario("geo-access-with-tls-on-either-site", |_| access::tls_on_either_site()),
+    scenario("geo-access-to-many-write-once-bricks", |_| access::many_write_once_bricks(Lockstep)),
+    scenario("geo-access-to-many-write-once-bricks-of-the-original", |_| {
+        access::many_write_once_bricks(GlusterFs)
+    }),
+    scenario("geo-access-through-another-gateway", |_| access::lost_gateway()),
+    scenario("geo-access-after-a-hand-back-of-the-secondary", |_| access::secondary_handed_back()),
     scenario("geo-failover-and-failback", |_| failover()),
     scenario("geo-halts-after-a-failover", |_| last_copies::halts_after_a_failover(Lockstep)),
     scenario("geo-halts-after-a-failover-to-the-original", |_| {
