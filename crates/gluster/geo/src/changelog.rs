@@ -12,7 +12,7 @@ use gluster_format::journal::Record;
 use jiff::Timestamp;
 use uuid::Uuid;
 
-use crate::journal::read_part;
+use crate::journal::{gap_if_impossible, read_part};
 
 const DIRECTORY: &str = ".glusterfs/changelogs";
 
@@ -85,6 +85,10 @@ fn parse(field: &[u8]) -> Option<Record> {
 
 /// Adds the records of one page, and returns the offset of the next.
 fn read_page(path: &Path, offset: u64, records: &mut Vec<Record>) -> io::Result<Option<u64>> {
+    if offset > path.metadata()?.len() {
+        records.push(Record::Gap);
+        return Ok(None);
+    }
     let bytes = read_part(path, offset, PAGE_BYTES)?;
     let header =
         || bytes.windows(HEADER_END.len()).position(|it| it == HEADER_END).map(|at| at + HEADER_END.len());
@@ -96,7 +100,11 @@ fn read_page(path: &Path, offset: u64, records: &mut Vec<Record>) -> io::Result<
         records.push(Record::Gap);
         return Ok(None);
     };
-    records.extend(fields.split(|byte| *byte == 0).filter_map(parse));
+    records.extend(fields.split(|byte| *byte == 0).filter_map(parse).map(gap_if_impossible));
+    let is_whole = bytes.is_empty() || bytes.ends_with(&[0]) || bytes.ends_with(HEADER_END);
+    if is_last && !is_whole {
+        records.push(Record::Gap);
+    }
     Ok((!is_last).then_some(offset + end as u64))
 }
 
@@ -146,4 +154,26 @@ pub fn read(
     progress.backlog_bytes =
         unread.map(|(_, path)| path.metadata().map_or(0, |it| it.len()).max(1)).fold(0, u64::saturating_add);
     Ok(progress)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_damaged_changelog_may_have_lost_is_a_gap() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let id = Uuid::from_bytes([1; 16]);
+        let records = |body: &str, offset: u64| {
+            fs::write(file.path(), format!("GlusterFS Changelog | encoding : 2\n{body}")).unwrap();
+            let mut records = Vec::new();
+            assert_eq!(read_page(file.path(), offset, &mut records).unwrap(), None);
+            records
+        };
+        assert_eq!(records("", 0), []);
+        assert_eq!(records(&format!("M{id}\0D0101"), 0), [Record::Attributes([1; 16]), Record::Gap]);
+        assert_eq!(records("D0101", 0), [Record::Gap]);
+        assert_eq!(records(&format!("{id}/..\0"), 0), [Record::Gap]);
+        assert_eq!(records(&format!("M{id}\0"), 1000), [Record::Gap]);
+    }
 }

@@ -10,6 +10,8 @@ use gluster_format::journal::{HEADER, Record, segment_name, segment_number};
 /// How much is read at once.
 const PAGE_BYTES: u64 = 32 << 10;
 
+const NAME_BYTES_MAX: usize = 255;
+
 /// A segment's number, and an offset in it.
 pub type Position = (u64, u64);
 
@@ -64,6 +66,20 @@ pub fn read_part(path: &Path, offset: u64, size: u64) -> io::Result<Vec<u8>> {
     file.take(size).read_to_end(&mut bytes).map(|_| bytes)
 }
 
+/// Turns a record that describes no possible change into a gap. It could never be applied, and may be what is left
+/// of a real change.
+pub fn gap_if_impossible(record: Record) -> Record {
+    let is_possible = match &record {
+        Record::Entry(_, name) => {
+            let is_reserved = matches!(&name[..], b"" | b"." | b"..");
+            !is_reserved && name.len() <= NAME_BYTES_MAX && !name.contains(&b'/') && !name.contains(&0)
+        }
+        Record::Data(_, start, end) => start <= end,
+        Record::Gap | Record::Attributes(_) => true,
+    };
+    if is_possible { record } else { Record::Gap }
+}
+
 /// Adds some records from `from` on. Returns where they end, and how many bytes follow. Whatever is missing or damaged
 /// becomes a gap.
 pub fn read(
@@ -83,7 +99,7 @@ pub fn read(
     let mut rest = if from.1 == 0 { bytes.strip_prefix(HEADER).unwrap_or(&[0]) } else { &bytes[..] };
     let is_damaged = loop {
         match Record::read(&mut rest) {
-            Ok(Some(record)) => records.push(record),
+            Ok(Some(record)) => records.push(gap_if_impossible(record)),
             Ok(None) => break false,
             Err(_) => break true,
         }
@@ -96,6 +112,7 @@ pub fn read(
         (false, true) => (number, length),
         (false, false) => (number, from.1 + (bytes.len() - rest.len()) as u64),
     };
-    let left: u64 = all.iter().filter(|(number, _)| *number >= next.0).map(|(_, length)| length).sum();
+    let unread = all.iter().filter(|(number, _)| *number >= next.0);
+    let left = unread.map(|(_, length)| *length).fold(0, u64::saturating_add);
     Ok((next, if has_ended && number == end.0 { 0 } else { left.saturating_sub(next.1).max(1) }))
 }
