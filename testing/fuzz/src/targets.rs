@@ -16,11 +16,15 @@ mod drbd_peer;
 mod drbd_stream;
 mod drbd_wire;
 mod fuse_request;
+mod geo_brick;
+mod geo_journal;
 mod gfs2_block;
 mod gfs2_image;
+mod gfs2_undo;
 mod gluster_call;
 mod gluster_text;
 mod nbd_option;
+mod sbd_disk;
 
 /// A fuzz target: an entry point into one parser or state machine that handles untrusted input, with the
 /// limits for fuzzing it.
@@ -67,6 +71,13 @@ pub const TARGETS: &[Target] = &[
         bytes_max: 8192,
         held_bytes_max: 1 << 20,
         run: cluster_locks::run,
+    },
+    Target {
+        name: "sbd-disk",
+        reads: "the header, slots and mailboxes of an SBD device",
+        bytes_max: 1024,
+        held_bytes_max: 1 << 20,
+        run: sbd_disk::run,
     },
     Target {
         name: "drbd-wire",
@@ -160,6 +171,13 @@ pub const TARGETS: &[Target] = &[
         run: gfs2_image::run,
     },
     Target {
+        name: "gfs2-undo",
+        reads: "the undo file of fsck.gfs2",
+        bytes_max: 4096,
+        held_bytes_max: 2 << 20,
+        run: gfs2_undo::run,
+    },
+    Target {
         name: "gluster-call",
         reads: "a GlusterFS client's calls",
         bytes_max: 8192,
@@ -172,6 +190,27 @@ pub const TARGETS: &[Target] = &[
         bytes_max: 8192,
         held_bytes_max: 1 << 20,
         run: gluster_text::run,
+    },
+    Target {
+        name: "geo-journal",
+        reads: "a brick's journal for geo-replication",
+        bytes_max: 1024,
+        held_bytes_max: 8 << 20,
+        run: geo_journal::run,
+    },
+    Target {
+        name: "geo-cursor",
+        reads: "a session's cursor on a brick",
+        bytes_max: 1024,
+        held_bytes_max: 1 << 20,
+        run: geo_brick::run_cursor,
+    },
+    Target {
+        name: "geo-changelog",
+        reads: "a changelog of GlusterFS's brick",
+        bytes_max: 1024,
+        held_bytes_max: 2 << 20,
+        run: geo_brick::run_changelog,
     },
     Target {
         name: "nbd-option",

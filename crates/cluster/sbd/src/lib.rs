@@ -16,7 +16,7 @@ mod command;
 mod create;
 mod devices;
 mod disk;
-mod format;
+pub mod format;
 mod machine;
 mod obstacle;
 pub mod protocol;

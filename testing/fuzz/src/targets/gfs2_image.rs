@@ -36,13 +36,13 @@ struct Template {
 /// An in-memory block device for fuzzing. It reads from a shared GFS2 image and keeps its own copies of the
 /// blocks that are written.
 #[derive(Clone)]
-struct Disk {
+pub struct Disk {
     below: Arc<Vec<u8>>,
     changed: Arc<Mutex<HashMap<usize, [u8; BLOCK_BYTES]>>>,
 }
 
 impl Disk {
-    fn new(bytes: Vec<u8>) -> Self {
+    pub fn new(bytes: Vec<u8>) -> Self {
         Self { below: Arc::new(bytes), changed: Arc::default() }
     }
 
