@@ -99,6 +99,7 @@ pub use state::TranslatorState;
 pub use transport::{Task, Transport};
 pub use volume::rebalance::{RebalancePlan, RebalanceProgress};
 pub use volume::{
-    Allocation, BrickPosition, Descriptors, DirEntry, DirStream, DirectoryQuota, FileName, Healer, Health,
-    Quota, QuotaCrawl, ReadBytes, Rebalancer, SetAttributes, SplitBrainAdmin, Volume, WriteDelegations,
+    Allocation, BrickPosition, Descriptors, DirEntry, DirStream, DirectoryQuota, Exclusion, FileName, Healer,
+    Health, HolderRecord, Quota, QuotaCrawl, ReadBytes, Rebalancer, SetAttributes, SplitBrainAdmin, Standing,
+    Volume, WriteDelegations,
 };

@@ -41,10 +41,14 @@ pub enum Setting {
     DirectIo(bool),
     /// `entry-timeout=`: how long names are cached without a lease.
     EntryTimeout(Duration),
+    /// `exclusive`: the directory, relative to the mount's root, that no other such mount may have.
+    Exclusive(String),
     /// `aux-gfid-mount`: offer the directory `.gfid`.
     GfidDirectory,
     /// `gid-timeout=`: how long a process's groups are cached.
     GroupTimeout(Duration),
+    /// `idmap`: whether ID-mapped mounts can be made of this one.
+    IdMapping(bool),
     /// `enable-ino32`: report 32-bit inode numbers.
     Ino32,
     /// `lru-limit=`: how many unused inodes the kernel may keep; 0 is unlimited.

@@ -190,6 +190,18 @@ pub static TABLE: Table<Setting> = Table::new(&[
         |_| own(Setting::LocalLocks),
     ),
     Row::implemented(
+        "exclusive[=DIRECTORY]",
+        "Fail while another mount has this option for the mount's root, or for this directory below it. A mount that is \
+         cut off from the bricks can be replaced, and then ends",
+        |value| own(Setting::Exclusive(value.to_owned())),
+    ),
+    Row::implemented(
+        "idmap[=yes|no]",
+        "Allow ID-mapped mounts of this one, from Linux 6.12. The bricks then leave permissions to the kernel, which \
+         enforces access control lists only with acl",
+        |value| own(Setting::IdMapping(switch(value)?)),
+    ),
+    Row::implemented(
         "stable-offsets",
         "List directories with 64-bit offsets that hold after changes and on every mount, as NFS-Ganesha needs. \
          The first entry then waits for the whole directory. The kernel's NFS server always gets such offsets",

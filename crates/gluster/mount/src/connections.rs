@@ -9,6 +9,7 @@ mod liveness;
 mod reception;
 mod report;
 mod silence;
+mod term;
 mod times;
 
 use std::io;
@@ -34,6 +35,7 @@ pub use connection::uptime;
 pub use handshake::connect_brick;
 use leasing::Leasing;
 use liveness::{Liveness, PeerState};
+pub use term::Term;
 pub use times::TimestampMode;
 
 /// What a brick says to a client that it does not admit.
@@ -65,6 +67,10 @@ pub struct BrickConnections {
     pub subdirectory: OnceLock<String>,
     /// Present if the bricks must keep their volume. It holds the `volume-id` of the first brick that connected.
     volume_id: OnceLock<OnceLock<Vec<u8>>>,
+    /// The mount ID, if these connections must not pass for those of the process's mount.
+    separate_mount_id: OnceLock<u64>,
+    /// Limits the time in which calls are sent, if the mount is `exclusive`.
+    term: OnceLock<Arc<Term>>,
     /// Overrides [`RETRY`], the default delay between attempts to connect to a brick.
     pub retry: OnceLock<Duration>,
     /// Which calls to the bricks carry the client's timestamp (`features.ctime`): a [`TimestampMode`], stored
@@ -160,6 +166,8 @@ impl BrickConnections {
             leasing: OnceLock::new(),
             subdirectory: OnceLock::new(),
             volume_id: OnceLock::new(),
+            separate_mount_id: OnceLock::new(),
+            term: OnceLock::new(),
             retry: OnceLock::new(),
             times: AtomicU8::new(TimestampMode::OfChanges as u8),
             internal_pid: AtomicI32::new(0),
@@ -173,6 +181,32 @@ impl BrickConnections {
         });
         liveness::monitor(Arc::downgrade(&links))?;
         Ok(links)
+    }
+
+    /// New connections with the same access, which the bricks give up after the same silence as a mount's.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn for_separate_mount(&self) -> io::Result<Arc<Self>> {
+        let separate = Self::new(&self.name)?;
+        separate.keep_volume();
+        separate.separate_mount_id.get_or_init(|| uuid::Uuid::new_v4().as_u64_pair().1);
+        if let Some(path) = self.subdirectory.get() {
+            separate.subdirectory.get_or_init(|| path.clone());
+        }
+        Ok(separate)
+    }
+
+    /// Makes all later connections send only within the returned term.
+    pub fn limit_to_term(&self) -> Arc<Term> {
+        Arc::clone(self.term.get_or_init(Arc::default))
+    }
+
+    /// Sends the calls that have waited for a renewal of the term.
+    pub fn send_queued(&self) {
+        for connection in self.open_connections() {
+            self.reactor.flush_next_turn(connection);
+        }
     }
 
     /// Makes all later calls ask for exemption from `root-squash` and `all-squash`.
@@ -299,6 +333,9 @@ impl BrickConnections {
                     *link.current.lock() = Some(Arc::clone(&connection));
                     if link.is_removed.load(Acquire) {
                         link.remove();
+                    }
+                    if let Some(term) = self.term.get() {
+                        term.ask_for_renewal();
                     }
                     self.return_needless_reclaims(link);
                     self.note_connection_change(link);

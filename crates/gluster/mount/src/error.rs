@@ -8,6 +8,9 @@ use gluster_client::Errno;
 
 use crate::volfile::Findings;
 
+/// What a mount with the option `exclusive` says before the name of the host that has its directory.
+pub const EXCLUDED: &str = "the directory is mounted exclusively on";
+
 /// Why a daemon cannot start, apply a new volfile or finish its work. Each message includes its cause.
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonError {
@@ -43,6 +46,11 @@ pub enum DaemonError {
     ConnectTimeout { limit: Duration, cause: Box<Self> },
     #[error("interrupted while waiting for the volume")]
     Interrupted,
+    /// Holds the host of the mount that has the directory.
+    #[error("{EXCLUDED} {0}")]
+    Excluded(String),
+    #[error("cannot record this mount as the exclusive one, which needs every subvolume: {0}")]
+    Exclusion(io::Error),
     #[error("mount(2): {0}")]
     Mount(io::Error),
     #[error(

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rustix::thread::CapabilitySet;
 
+const NOBODY: u32 = 65534;
+
 /// The sender of a FUSE request. `pid` is 0 for a process outside the mount's PID namespace.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Process {
@@ -48,6 +50,15 @@ impl GroupCache {
         known.retain(|_, (since, _)| since.elapsed() < self.timeout);
         known.insert(process, (Instant::now(), groups.clone()));
         Some(groups)
+    }
+}
+
+impl Process {
+    /// The process `pid` with the IDs that /proc shows, or as `nobody` if it shows none.
+    pub fn find(pid: u32) -> Self {
+        let status = status(&pid.to_string()).unwrap_or_default();
+        let for_files = |label| numbers(&status, label).last().copied().unwrap_or(NOBODY);
+        Self { pid, uid: for_files("Uid:"), gid: for_files("Gid:") }
     }
 }
 

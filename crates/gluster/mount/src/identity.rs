@@ -25,9 +25,9 @@ thread_local! {
 }
 
 /// Adds the mount ID to a SETVOLUME request. Our bricks then grant a grace period for its locks after a
-/// disconnect.
-pub fn add_mount_id(handshake: &mut Dict<'_>) {
-    if let Some(id) = MOUNT_ID.get() {
+/// disconnect. A `separate` ID replaces that of the process.
+pub fn add_mount_id(handshake: &mut Dict<'_>, separate: Option<&u64>) {
+    if let Some(id) = separate.or(MOUNT_ID.get()) {
         handshake.set(MOUNT_ID_KEY.as_bytes(), Value::Int(*id as i64));
     }
 }

@@ -46,6 +46,7 @@ mod volfile_servers;
 mod worker;
 mod write_buffers;
 
+pub use error::EXCLUDED;
 pub use glfsheal::{command_line as glfsheal_command_line, glfsheal};
 pub use glusterfs::{command_line as glusterfs_command_line, glusterfs};
 pub use glustershd::{command_line as glustershd_command_line, glustershd};

@@ -86,6 +86,10 @@ pub struct MountRequest {
     pub needs_network: bool,
     /// `no-root-squash`: send the pid of an internal client.
     pub is_squash_exempt: bool,
+    /// `exclusive`: the directory, relative to the mount's root.
+    pub exclusive_directory: Option<String>,
+    /// `idmap`.
+    pub allows_id_mapping: bool,
     /// `mount -f`: check the arguments, but do not mount.
     pub is_dry: bool,
     /// The invalid mount options. A new mount refuses them, but a daemon that takes over a mount from an
@@ -141,6 +145,8 @@ impl MountRequest {
             connect_timeout: None,
             needs_network: options.split(',').any(|option| option == "_netdev"),
             is_squash_exempt: false,
+            exclusive_directory: None,
+            allows_id_mapping: false,
             is_dry,
             cache_bytes: supervisor::mount::memory_budget(80 << 20, 16) as usize,
             burst_length: None,
@@ -209,8 +215,10 @@ impl MountRequest {
             Setting::DeferConnect => self.defers_connect = true,
             Setting::DirectIo(is_on) => self.options.direct_io = is_on,
             Setting::EntryTimeout(time) => self.options.entry_timeout = time,
+            Setting::Exclusive(path) => self.exclusive_directory = Some(path),
             Setting::GfidDirectory => self.options.has_gfid_directory = true,
             Setting::GroupTimeout(time) => self.options.gid_timeout = time,
+            Setting::IdMapping(is_on) => self.allows_id_mapping = is_on,
             Setting::Ino32 => self.options.has_32_bit_inodes = true,
             Setting::InodesMax(count) => self.options.inodes_max = count,
             Setting::LogFile(path) => self.log_file = Some(path.into()),

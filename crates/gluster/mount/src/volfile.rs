@@ -184,6 +184,14 @@ impl Volfile {
         self.connect(connections, |_| false)
     }
 
+    /// Like [`Self::build`], but does not wait long for a silent server if every subvolume is available without it.
+    pub fn build_promptly(
+        &self,
+        connections: &Arc<BrickConnections>,
+    ) -> Result<(Arc<Volume>, Vec<usize>), DaemonError> {
+        self.connect(connections, |volume| volume.health().unavailable_subvolumes().is_empty())
+    }
+
     /// `suffices` says whether the volume can be used before all its bricks have been tried.
     fn connect(
         &self,
@@ -224,8 +232,7 @@ impl Volfile {
             return Err(Findings::refusal("features.shard", reason).into());
         }
         // Applications are waiting for a worker that takes over, also while a server is down.
-        let (volume, bricks) =
-            self.connect(connections, |volume| volume.health().unavailable_subvolumes().is_empty())?;
+        let (volume, bricks) = self.build_promptly(connections)?;
         Ok((Arc::new(FileSystem::new(&self.graph, volume, resources)), bricks))
     }
 }

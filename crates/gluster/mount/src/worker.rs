@@ -1,6 +1,7 @@
 //! The worker: the process that serves a mount, and that the supervisor restarts.
 
 mod attach;
+mod exclusive;
 mod follower;
 mod startup;
 
@@ -31,6 +32,7 @@ use crate::statedump;
 use crate::volfile::{self, Volfile};
 use crate::write_buffers::WriteBuffers;
 use attach::attach;
+use exclusive::ExclusiveHold;
 use follower::VolfileFollower;
 use startup::{FOR_BRICKS, FOR_VOLFILE, StartupWait};
 
@@ -54,6 +56,7 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let held_text = store.held_volfile().map_err(DaemonError::Supervisor)?;
     let connections = BrickConnections::new(&request.volume).map_err(DaemonError::Threads)?;
     connections.keep_volume();
+    let exclusive = request.exclusive_directory.as_ref().map(|path| (path, connections.limit_to_term()));
     connections
         .reactor
         .start_threads(request.copy_threads, request.request_threads)
@@ -73,6 +76,14 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let (spawner, background) = Spawner::new();
     let resources = Resources { spawner, buffers: Arc::new(buffers), defers_after: request.defers_after() };
     let (volume, subdirectory) = connect(request, &volfile, &connections, &store, &resources, &mut wait)?;
+    let hold = match exclusive {
+        Some((path, term)) => {
+            let stored = store.table("exclusive").map_err(DaemonError::Supervisor)?;
+            let path = format!("{subdirectory}/{path}");
+            Some(ExclusiveHold::begin((&connections, term), &volfile, &path, stored)?)
+        }
+        None => None,
+    };
     let (server, root) = match store.session().map_err(DaemonError::Resume)? {
         Some(server) if server.negotiated().flags.contains(InitFlags::OVER_IO_URING) => {
             // The kernel cannot resend the requests that a ring has delivered. What was acknowledged is not lost.
@@ -94,7 +105,8 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     }
     handler.set_translators(volfile.translators());
     handler.set_findings(volfile.findings().clone());
-    let follower = VolfileFollower::new(request, &volfile, &handler, &connections, &store, resources);
+    let keeper = hold.as_ref().map(ExclusiveHold::keeper);
+    let follower = VolfileFollower::new(request, &volfile, &handler, &connections, &store, resources, keeper);
     // Stay on hold unless this version can serve the newer volfile. The reasons appear in the status report.
     if let Some(text) = &held_text {
         let _pause = follower.pause();

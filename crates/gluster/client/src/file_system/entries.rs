@@ -179,6 +179,18 @@ impl FileSystem {
         Box::pin(self.volume.remover().rmdir(caller, parent, name)).await
     }
 
+    /// Removes `name` only if it still is that of `directory`. Fails with ENOENT otherwise.
+    pub async fn rmdir_exactly(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        directory: &Inode,
+    ) -> Result<()> {
+        let _exclusion = self.gate.exclude(ALL).await;
+        Box::pin(self.volume.remover().rmdir_if(caller, parent, name, Some(directory.gfid))).await
+    }
+
     fn now(&self) -> Duration {
         let (s, nsec) = self.volume.transport().now();
         Duration::new(s, nsec)

@@ -18,8 +18,19 @@ use crate::{Errno, Inode, Result};
 impl Remover<'_> {
     /// Removes the copy on the hashed subvolume last.
     pub async fn rmdir(self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
+        self.rmdir_if(caller, parent, name, None).await
+    }
+
+    /// Like [`Self::rmdir`], but fails with ENOENT if the name belongs to another directory than `expected`.
+    pub async fn rmdir_if(
+        self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        expected: Option<Gfid>,
+    ) -> Result<()> {
         for _ in 0..ATTEMPTS_MAX {
-            match self.try_rmdir(caller, parent, name).await {
+            match self.try_rmdir(caller, parent, name, expected).await {
                 Err(Errno::AGAIN) => {
                     Box::pin(self.volume.directories().lookup_gfid(caller, parent.gfid)).await?;
                 }
@@ -30,9 +41,16 @@ impl Remover<'_> {
     }
 
     /// One attempt at an rmdir. Fails with EAGAIN if the name or the parent's layout has changed.
-    async fn try_rmdir(self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
+    async fn try_rmdir(
+        self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        expected: Option<Gfid>,
+    ) -> Result<()> {
         let caller = &self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
         let (directory, _) = self.volume.resolver().lookup(caller, parent, name).await?;
+        ensure(expected.is_none_or(|gfid| gfid == directory.gfid), Errno::NOENT)?;
         ensure(directory.is_directory(), Errno::NOTDIR)?;
         self.volume.lister().remove_stale_link_files(caller, &directory).await?;
         for (at, set) in self.volume.replica_sets().enumerate() {

@@ -22,7 +22,7 @@ use rustc_hash::FxHashMap;
 use super::liveness::Liveness;
 use super::reception::Reception;
 use super::silence::{PING_AFTER, Silence, Verdict};
-use super::{CurrentVolume, Leasing};
+use super::{CurrentVolume, Leasing, Term};
 use crate::copiers::Copiers;
 use crate::reactor::{Reactor, Source, Start};
 use replies::Waiter;
@@ -47,6 +47,8 @@ pub struct Connection {
     leasing: Option<Arc<Leasing>>,
     /// The `ping-timeout` that was sent in SETVOLUME, if the brick accepts updates of it.
     first_ping_timeout_s: Option<u32>,
+    term: Option<Arc<Term>>,
+    connected_at: Duration,
     state: Mutex<State>,
     /// Wakes the thread that runs this connection's timers for lease renewals, deferred requests and pings.
     wakeup: Condvar,
@@ -98,6 +100,7 @@ impl Connection {
         volume: &CurrentVolume,
         leasing: Option<(Arc<Leasing>, Session)>,
         first_ping_timeout_s: Option<u32>,
+        term: Option<Arc<Term>>,
     ) -> io::Result<Arc<Self>> {
         let (socket, inbox) = Socket::from_stream(stream)?;
         let (leasing, session): (Option<Arc<Leasing>>, Option<Session>) = leasing.unzip();
@@ -110,6 +113,8 @@ impl Connection {
             volume: Arc::clone(volume),
             leasing,
             first_ping_timeout_s,
+            term,
+            connected_at: uptime(),
             state,
             wakeup: Condvar::new(),
         });
@@ -206,7 +211,7 @@ impl Connection {
         let length = payload.len();
         if length <= BATCHED_BYTES_MAX {
             state.outbox.queue(&[bytes, payload.bytes()]);
-        } else if state.is_copying || self.copiers.take(length) {
+        } else if state.is_copying || !self.may_send() || self.copiers.take(length) {
             state.outbox.queue_shared(bytes, payload.share());
         } else if let Err(why) = state.outbox.send(&self.socket, &[bytes, payload.bytes()]) {
             return self.fail(state, why);
@@ -214,6 +219,14 @@ impl Connection {
         if was_empty && !state.outbox.is_empty() {
             self.reactor.flush_soon(Arc::clone(self) as _);
         }
+    }
+
+    fn may_send(&self) -> bool {
+        self.term.as_ref().is_none_or(|term| term.covers(self.connected_at, uptime()))
+    }
+
+    fn flush_within_term(&self, outbox: &mut Outbox) -> io::Result<()> {
+        if self.may_send() { outbox.flush(&self.socket) } else { Ok(()) }
     }
 
     fn drain(self: &Arc<Self>, state: &mut State) {
@@ -224,7 +237,7 @@ impl Connection {
             self.copiers.run(move || this.copy_until_idle(outbox));
         }
         if !state.is_copying
-            && let Err(why) = state.outbox.flush(&self.socket)
+            && let Err(why) = self.flush_within_term(&mut state.outbox)
         {
             return self.fail(state, why);
         }
@@ -232,7 +245,7 @@ impl Connection {
     }
 
     fn watch_congestion(&self, state: &mut State) {
-        if state.is_congested == (state.is_copying || state.outbox.is_empty()) {
+        if state.is_congested == (state.is_copying || state.outbox.is_empty() || !self.may_send()) {
             state.is_congested = !state.is_congested;
             self.reactor.watch_writable(self, state.is_congested);
         }
@@ -241,7 +254,7 @@ impl Connection {
     /// Sends as much as the socket takes, without the connection's lock. The reactor is woken for the rest. Returns
     /// true if the caller must instead see to calls that were queued meanwhile.
     fn copy(&self, mut outbox: Outbox) -> bool {
-        let sent = outbox.flush(&self.socket);
+        let sent = self.flush_within_term(&mut outbox);
         let (state, is_full) = (&mut *self.state.lock(), !outbox.is_empty());
         outbox.append(std::mem::take(&mut state.outbox));
         (state.outbox, state.is_copying) = (outbox, false);

@@ -93,7 +93,7 @@ impl BrickConnections {
         let is_mount = self.volume_id.get().is_some();
         if is_mount {
             // Other connections of a mount's process, as for a migration, must not pass for the mount.
-            crate::identity::add_mount_id(&mut dict);
+            crate::identity::add_mount_id(&mut dict, self.separate_mount_id.get());
         }
         // The translator's options name the brick, and in a trusted volfile carry the pool's user name and
         // password.
@@ -147,6 +147,7 @@ impl BrickConnections {
             &self.volume,
             self.leasing.get().cloned().zip(reply_dict.number(FEATURE_KEY).map(session)),
             (is_mount && reply_dict.contains(ping_timeout::FEATURE_KEY)).then_some(ping_timeout_s),
+            self.term.get().cloned(),
         )
     }
 }

@@ -55,11 +55,54 @@ impl Directory {
         if let Some(existing) = self.child(name)? {
             return Ok(existing);
         }
-        match self.graph.run(self.graph.file_system.mkdir(&Caller::default(), &self.inode, name, (mode, 0))) {
-            Ok((inode, _)) => Ok(Self { graph: Arc::clone(&self.graph), inode }),
+        match self.new_child(name, mode) {
             Err(why) if why.kind() == io::ErrorKind::AlreadyExists => self.child(name)?.ok_or(why),
-            Err(why) => Err(why),
+            made => made,
         }
+    }
+
+    /// Creates a subdirectory. Of several clients that do so at once, all but one fail with EEXIST.
+    pub fn new_child(&self, name: &[u8], mode: u32) -> io::Result<Self> {
+        let (inode, _) =
+            self.graph.run(self.graph.file_system.mkdir(&Caller::default(), &self.inode, name, (mode, 0)))?;
+        Ok(Self { graph: Arc::clone(&self.graph), inode })
+    }
+
+    /// Whether both are the same directory, and not just one that has taken the other's name.
+    pub fn is(&self, other: &Self) -> bool {
+        self.inode.gfid == other.inode.gfid
+    }
+
+    /// Removes the empty subdirectory `child`, if it still has this name. Another one with that name stays.
+    pub fn remove_exactly(&self, name: &[u8], child: &Self) -> io::Result<()> {
+        let caller = Caller::default();
+        let removal = self.graph.file_system.rmdir_exactly(&caller, &self.inode, name, &child.inode);
+        self.graph.run(async { absent_as_none(removal.await) }).map(drop)
+    }
+
+    /// Creates a symbolic link. Of several clients that do so at once, all but one fail with EEXIST.
+    pub fn new_link(&self, name: &[u8], target: &[u8]) -> io::Result<()> {
+        self.graph
+            .run(self.graph.file_system.symlink(&Caller::default(), &self.inode, name, target, 0))
+            .map(drop)
+    }
+
+    /// The target of a symbolic link, if that exists.
+    pub fn link_target(&self, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        let (file_system, caller) = (&self.graph.file_system, Caller::default());
+        self.graph.run(async {
+            match absent_as_none(file_system.lookup(&caller, &self.inode, name).await)? {
+                Some((link, _)) => absent_as_none(file_system.read_link(&caller, &link).await),
+                None => Ok(None),
+            }
+        })
+    }
+
+    /// Removes anything but a subdirectory, if it exists.
+    pub fn remove_file(&self, name: &[u8]) -> io::Result<()> {
+        let caller = Caller::default();
+        let removal = self.graph.file_system.unlink(&caller, &self.inode, name);
+        self.graph.run(async { absent_as_none(removal.await) }).map(drop)
     }
 
     /// Removes an empty subdirectory, if it exists.
@@ -92,6 +135,19 @@ impl Directory {
     pub fn set_xattr(&self, name: &str, value: &[u8]) -> io::Result<()> {
         let (caller, name) = (Caller::default(), name.as_bytes());
         self.graph.run(self.graph.file_system.set_xattr(&caller, &self.inode, name, Some(value), 0))
+    }
+
+    pub fn xattr_names(&self) -> io::Result<Vec<Vec<u8>>> {
+        let caller = Caller::default();
+        let read = async { absent_as_none(self.graph.file_system.xattrs(&caller, &self.inode, b"").await) };
+        Ok(self.graph.run(read)?.into_iter().flatten().map(|(name, _)| name).collect())
+    }
+
+    /// Removes an xattr, if it exists.
+    pub fn remove_xattr(&self, name: &str) -> io::Result<()> {
+        let caller = Caller::default();
+        let removal = self.graph.file_system.set_xattr(&caller, &self.inode, name.as_bytes(), None, 0);
+        self.graph.run(async { absent_as_none(removal.await) }).map(drop)
     }
 
     /// Whether the volume has quota enabled.

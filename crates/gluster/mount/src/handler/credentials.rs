@@ -25,12 +25,38 @@ const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 const ACL_GROUP_OBJ: u16 = 4;
 const ACL_GROUP: u16 = 8;
 
-const fn process(request: &Request<'_>) -> Process {
-    Process { pid: request.pid, uid: request.uid, gid: request.gid }
+/// `FUSE_INVALID_UIDGID`, which a mount with `idmap` gets for the caller unless the request creates an inode.
+const UNNAMED: u32 = u32::MAX;
+
+/// The namespaces of xattrs in which the kernel checks the caller's rights. Other names are commands to the volume.
+const CHECKED_XATTRS: [&[u8]; 4] = [b"user.", b"trusted.", b"security.", b"system."];
+
+/// Whether the kernel's consent to a request is all that its caller needs.
+fn is_decided_by_kernel(request: &Request<'_>) -> bool {
+    match request.operation {
+        Operation::Getxattr(_, name) | Operation::Setxattr { name, .. } | Operation::Removexattr(name) => {
+            CHECKED_XATTRS.iter().any(|prefix| name.as_bytes().starts_with(prefix))
+        }
+        Operation::Ioctl(..) => false,
+        _ => true,
+    }
+}
+
+/// The caller of a request. An unnamed one acts as root in what the kernel has decided.
+pub(super) fn process(request: &Request<'_>) -> Process {
+    match request.uid {
+        UNNAMED if is_decided_by_kernel(request) => Process { pid: request.pid, uid: 0, gid: 0 },
+        UNNAMED => Process::find(request.pid),
+        uid => Process { pid: request.pid, uid, gid: request.gid },
+    }
+}
+
+fn as_caller(Process { pid, uid, gid }: Process, groups: Vec<u32>) -> Caller<'static> {
+    Caller { pid: pid as i32, uid, gid, groups, ..Caller::default() }
 }
 
 fn with_groups(request: &Request<'_>, groups: Vec<u32>) -> Caller<'static> {
-    Caller { pid: request.pid as i32, uid: request.uid, gid: request.gid, groups, ..Caller::default() }
+    as_caller(process(request), groups)
 }
 
 /// Whether a chmod asks for the set-group-ID bit. The kernel, like a brick, removes it for a caller outside the group.
@@ -133,6 +159,11 @@ impl Handler {
         }
         let repeat = async {
             let fuller = match (request.operation, self.groups.reread(process(request))) {
+                // The volume squashes root.
+                _ if request.uid == UNNAMED => {
+                    let sender = Process::find(request.pid);
+                    as_caller(sender, self.groups.get(sender).unwrap_or_default())
+                }
                 // The right to list was checked when the directory was opened, perhaps by another user.
                 (Operation::Readdir(_) | Operation::Readdirplus(_), _) => Caller::default(),
                 (_, Some(groups)) => with_groups(request, groups),

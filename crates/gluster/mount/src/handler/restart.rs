@@ -80,7 +80,9 @@ impl Handler {
     pub(super) async fn upgrade(&self, call: Call) {
         let request = call.request();
         // Root in a container that has one directory of the mount must not hold up the users of the others.
-        if request.uid != 0 || request.node != fuse::abi::ROOT_ID && is_confined(request.pid) {
+        if super::credentials::process(&request).uid != 0
+            || request.node != fuse::abi::ROOT_ID && is_confined(request.pid)
+        {
             return call.answer(Err(Errno::PERM));
         }
         if request.unique.is_resent() {

@@ -17,6 +17,9 @@ const TRANSFER_BYTES_MAX: u32 = 1 << 20;
 /// The kernel's read-ahead for the mount: two READs of the largest size.
 const READ_AHEAD_KIB: u32 = 2048;
 
+/// `FUSE_ALLOW_IDMAP`. The kernel then names the caller only in requests that create an inode.
+const ALLOW_IDMAP: InitFlags = InitFlags(1 << 40);
+
 pub(super) fn attach(request: &MountRequest, is_read_only: bool) -> Result<Server, DaemonError> {
     let place = Mount {
         source: &request.source,
@@ -79,6 +82,7 @@ fn init_options(request: &MountRequest) -> InitOptions {
         listing,
         locks,
         privileges,
+        if request.allows_id_mapping { ALLOW_IDMAP } else { InitFlags::default() },
         if request.over_io_uring { InitFlags::OVER_IO_URING } else { InitFlags::default() },
     ];
     InitOptions {

@@ -8,6 +8,7 @@ use fuse::MountFlags;
 use futures_executor::block_on;
 use gluster_client::{Health, Resources};
 
+use super::exclusive::Keeper;
 use crate::connections::BrickConnections;
 use crate::handler::{Handler, Pause};
 use crate::handover::HandoverStore;
@@ -28,6 +29,7 @@ pub(super) struct VolfileFollower {
     connections: Arc<BrickConnections>,
     store: Arc<HandoverStore>,
     resources: Resources,
+    keeper: Option<Arc<Keeper>>,
     /// The number of subvolumes without a quorum that the current pause does not wait for.
     excused: Cell<usize>,
 }
@@ -57,6 +59,7 @@ impl VolfileFollower {
         connections: &Arc<BrickConnections>,
         store: &Arc<HandoverStore>,
         resources: Resources,
+        keeper: Option<Arc<Keeper>>,
     ) -> Self {
         Self {
             request: request.clone(),
@@ -65,6 +68,7 @@ impl VolfileFollower {
             connections: Arc::clone(connections),
             store: Arc::clone(store),
             resources,
+            keeper,
             excused: Cell::new(0),
         }
     }
@@ -90,6 +94,9 @@ impl VolfileFollower {
                 "features/read-only",
                 "a writable mount cannot turn read-only; mount it again",
             ));
+        }
+        if let Some(keeper) = &self.keeper {
+            keeper.follow(&volfile).map_err(|why| Findings::refusal("the volfile", why))?;
         }
         let (volume, bricks) = volfile
             .build_for_mount(&self.connections, &self.resources)
