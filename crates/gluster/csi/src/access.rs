@@ -2,6 +2,7 @@
 
 use gluster_mount_options::{Setting, TABLE};
 use mount_options::Effect;
+use rustix::mount::MountFlags;
 use tonic::Status;
 
 use crate::errors::missing;
@@ -12,6 +13,15 @@ pub const APPLY_FS_GROUP: &str = "applyFsGroup";
 
 /// The volume attribute for a node that the bricks admit only to the claim's directory.
 const MOUNT_DIRECTORY: &str = "mountDirectory";
+
+/// Which pods an access mode lets write at the same time.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Writers {
+    None,
+    OnePod,
+    OneNode,
+    Any,
+}
 
 /// A valid `VolumeCapability`.
 #[derive(Debug)]
@@ -56,16 +66,34 @@ impl Access {
         Self::read(capability)?.map_err(Status::invalid_argument)
     }
 
-    /// The options for `mount.glusterfs`.
-    pub fn options(&self, is_read_only: bool) -> String {
-        let is_reader = matches!(self.mode, mode::SINGLE_NODE_READER_ONLY | mode::MULTI_NODE_READER_ONLY);
-        let given = self.options.iter().map(String::as_str);
-        Vec::from_iter(given.chain((is_read_only || is_reader).then_some("ro"))).join(",")
+    pub fn with_mode(self, mode: i32) -> Self {
+        Self { mode, ..self }
     }
 
-    /// `ReadWriteOncePod`.
-    pub const fn is_exclusive(&self) -> bool {
-        self.mode == mode::SINGLE_NODE_SINGLE_WRITER
+    pub fn writers(&self) -> Writers {
+        match self.mode {
+            mode::SINGLE_NODE_READER_ONLY | mode::MULTI_NODE_READER_ONLY => Writers::None,
+            mode::SINGLE_NODE_SINGLE_WRITER => Writers::OnePod,
+            mode::MULTI_NODE_MULTI_WRITER => Writers::Any,
+            _ => Writers::OneNode,
+        }
+    }
+
+    /// Whether the mount must keep out the writers of other nodes. One that only reads neither does nor is kept out.
+    pub fn excludes_other_nodes(&self, is_read_only: bool) -> bool {
+        let options = self.options(is_read_only);
+        let read_only = TABLE.read(&options).filter_map(|effect| match effect {
+            Ok(Effect::Flag(flag, is_set)) if flag == MountFlags::RDONLY => Some(is_set),
+            _ => None,
+        });
+        self.writers() < Writers::Any && read_only.last() != Some(true)
+    }
+
+    /// The options for `mount.glusterfs`.
+    pub fn options(&self, is_read_only: bool) -> String {
+        let is_reader = self.writers() == Writers::None;
+        let given = self.options.iter().map(String::as_str);
+        Vec::from_iter(given.chain((is_read_only || is_reader).then_some("ro"))).join(",")
     }
 
     pub const fn group(&self) -> Option<u32> {
@@ -73,10 +101,17 @@ impl Access {
     }
 }
 
+/// The mode of a claim that permits most, unless its first one permits as much.
+pub fn widest_mode(accesses: &[Access]) -> Option<i32> {
+    let first = accesses.first()?.writers();
+    accesses.iter().filter(|it| it.writers() > first).max_by_key(|it| it.writers()).map(|it| it.mode)
+}
+
 fn check_options(options: &str) -> Result<(), String> {
     for effect in TABLE.read(options) {
         let (name, reason) = match effect.map_err(|mistake| format!("mountOptions: {mistake}"))? {
             Effect::Own(Setting::OverIoUring) => ("io_uring", "such a mount would not survive an upgrade"),
+            Effect::Own(Setting::Exclusive(_)) => ("exclusive", "use the access mode ReadWriteOnce"),
             Effect::Own(Setting::LogFile(_)) => ("log-file", "the log is in /var/log/glusterfs on the node"),
             Effect::Own(Setting::Subdirectory(_)) => ("subdir-mount", "put the directory into volumeHandle"),
             _ => continue,
@@ -153,10 +188,29 @@ mod tests {
     }
 
     #[test]
+    fn only_the_writer_of_a_single_node_mode_excludes_other_nodes() {
+        let excludes = |mode, flags: &[&str], is_read_only| {
+            read(mode, flags, "").unwrap().excludes_other_nodes(is_read_only)
+        };
+        assert_eq!(Vec::from_iter((1..=7).filter(|mode| excludes(*mode, &[], false))), [1, 4, 6, 7]);
+        assert!(!excludes(7, &[], true) && !excludes(7, &["ro"], false) && excludes(7, &["ro", "rw"], false));
+    }
+
+    #[test]
+    fn the_order_of_access_modes_does_not_matter() {
+        let widest = |modes: &[i32]| {
+            widest_mode(&Vec::from_iter(modes.iter().map(|mode| read(*mode, &[], "").unwrap())))
+        };
+        assert_eq!([widest(&[3, 7]), widest(&[3, 5, 7]), widest(&[7, 5])], [Some(7), Some(5), Some(5)]);
+        assert_eq!([widest(&[3]), widest(&[7, 3]), widest(&[5, 3, 7])], [None; 3]);
+    }
+
+    #[test]
     fn what_cannot_be_served_is_refused_by_name() {
         for (mode, flag, group, named) in [
             (5, "acl,nfsvers=4", "", "nfsvers"),
             (5, "noatime,io_uring", "", "io_uring"),
+            (5, "exclusive", "", "ReadWriteOnce"),
             (5, "log-file=/x", "", "log-file"),
             (5, "subdir-mount=/x", "", "subdir-mount"),
             (5, "acl", "staff", "staff"),

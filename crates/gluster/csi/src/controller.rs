@@ -12,7 +12,7 @@ use gluster_mount::directories::{Directory, VolumeClient, VolumeError};
 use parking_lot::Mutex;
 use tonic::{Code, Status};
 
-use crate::access::{APPLY_FS_GROUP, Access, Attributes, refuse_secrets};
+use crate::access::{APPLY_FS_GROUP, Access, Attributes, refuse_secrets, widest_mode};
 use crate::errors::{missing, require};
 use crate::grpc::Methods;
 use crate::messages::{
@@ -20,9 +20,9 @@ use crate::messages::{
     ExpandRequest, ExpandResponse, ValidateRequest, ValidateResponse, Volume,
 };
 use crate::pending::Pending;
-use crate::pools::Pools;
+use crate::pools::{Pools, Servers};
 use crate::volume_id::VolumeId;
-use claim::Claim;
+use claim::{Claim, Order};
 use parameters::{Parameters, Size};
 
 const CREATE_DELETE_VOLUME: i32 = 1;
@@ -70,6 +70,12 @@ fn unusable(source: &str, why: &VolumeError) -> Status {
     Status::new(code, format!("{source}: {why}"))
 }
 
+/// The access mode that applies to a claim in place of its first one, which is all that the kubelet sends.
+pub fn widest_access_mode(servers: &Servers, id: &VolumeId) -> Result<Option<i32>, Status> {
+    let root = VolumeClient::new(servers.hosts(), id.volume()).root();
+    Claim::new(root.map_err(|why| unusable(&servers.source(id.volume()), &why))?, id).widest_access_mode()
+}
+
 impl Controller {
     /// The client and the root of the volume that `id` is in.
     fn volume(&self, id: &VolumeId) -> Result<(Arc<VolumeClient>, Directory), Status> {
@@ -92,7 +98,8 @@ impl Controller {
     fn create(&self, request: CreateVolumeRequest) -> Result<CreateVolumeResponse, Status> {
         require("name", !request.name.is_empty())?;
         require("volume capabilities", !request.volume_capabilities.is_empty())?;
-        request.volume_capabilities.iter().try_for_each(|capability| Access::demand(capability).map(drop))?;
+        let accesses: Vec<Access> =
+            request.volume_capabilities.iter().map(Access::demand).collect::<Result<_, _>>()?;
         refuse_secrets(&request.secrets)?;
         let content_source = request.volume_content_source;
         let unsupported = [
@@ -116,10 +123,11 @@ impl Controller {
             Code::NotFound => Status::failed_precondition(status.message()),
             _ => status,
         })?;
-        let snapshot =
+        let snapshot_id =
             content_source.as_ref().and_then(|it| it.snapshot.as_ref()).map(|it| it.snapshot_id.as_str());
-        let capacity_bytes =
-            claim.create(&parameters, size, snapshot, |snapshot| self.open_snapshot(snapshot))?;
+        let order =
+            Order { parameters: &parameters, size, snapshot_id, widest_access_mode: widest_mode(&accesses) };
+        let capacity_bytes = claim.create(&order, |id| self.open_snapshot(id))?;
         let volume_context = [(APPLY_FS_GROUP.to_owned(), true.to_string())].into();
         Ok(CreateVolumeResponse {
             volume: Some(Volume { capacity_bytes, volume_id, volume_context, content_source }),

@@ -3,6 +3,7 @@
 mod daemon;
 mod daemon_files;
 mod logs;
+mod mount_plan;
 mod ownership;
 mod shared_mounts;
 mod state_directory;
@@ -15,7 +16,8 @@ use std::time::Duration;
 
 use tonic::Status;
 
-use crate::access::{APPLY_FS_GROUP, Access, Attributes, refuse_secrets};
+use crate::access::{APPLY_FS_GROUP, Access, Attributes, Writers, refuse_secrets};
+use crate::controller::widest_access_mode;
 use crate::errors::{failed, missing, require};
 use crate::grpc::Methods;
 use crate::messages::{
@@ -26,6 +28,7 @@ use crate::pending::Pending;
 use crate::pools::Pools;
 use crate::volume_id::VolumeId;
 pub use daemon::{MountArguments, mount};
+use mount_plan::MountPlan;
 use shared_mounts::SharedMounts;
 use state_directory::StateDirectory;
 use target::Target;
@@ -112,7 +115,7 @@ impl Node {
     fn publish(&self, request: PublishRequest) -> Result<Empty, Status> {
         require("volume ID", !request.volume_id.is_empty())?;
         let target = Target::new(&request.target_path)?;
-        let access =
+        let mut access =
             Access::demand(request.volume_capability.as_ref().ok_or_else(|| missing("volume capability"))?)?;
         refuse_secrets(&request.secrets)?;
         let attributes = Attributes::read(&request.volume_context).map_err(Status::invalid_argument)?;
@@ -121,15 +124,28 @@ impl Node {
         target.check_parent()?;
         let _turn = self.pending.begin(target.to_string())?;
 
-        let (top, below) =
-            if attributes.mounts_directory { (id.clone(), &[][..]) } else { (id.whole_volume(), id.names()) };
-        let shared = self.mounts.hold(servers, &top, &access.options(request.readonly))?;
+        // A node that is confined to the directory cannot read its record.
+        let may_widen = access.writers() < Writers::Any && !request.readonly && !attributes.mounts_directory;
+        if may_widen && let Some(mode) = widest_access_mode(servers, &id)? {
+            access = access.with_mode(mode);
+        }
+        let mut plan = MountPlan::new(&id, attributes.mounts_directory, access.options(request.readonly));
+        if access.excludes_other_nodes(request.readonly) {
+            // A pod that was started before its claim excluded other nodes keeps its mount.
+            if self.mounts.is_bound(&plan, &target).map_err(failed("cannot list the mounts"))? {
+                return Ok(Empty {});
+            }
+            plan = plan.exclusive();
+        }
+        let shared = self.mounts.hold(servers, &plan)?;
+        let below = plan.below();
         let place = shared.place(below);
         if target.shows(&place, &id)? {
             return Ok(Empty {});
         }
-        let _sole_turn = access.is_exclusive().then(|| self.pending.begin(id.to_string())).transpose()?;
-        if access.is_exclusive() && shared.is_published(&place).map_err(failed("cannot list the mounts"))? {
+        let is_for_one_pod = access.writers() == Writers::OnePod;
+        let _sole_turn = is_for_one_pod.then(|| self.pending.begin(id.to_string())).transpose()?;
+        if is_for_one_pod && shared.is_published(&place).map_err(failed("cannot list the mounts"))? {
             return Err(Status::failed_precondition(format!(
                 "{id} is ReadWriteOncePod, and another pod has it mounted"
             )));
@@ -152,7 +168,13 @@ impl Node {
         require("volume ID", !request.volume_id.is_empty())?;
         let target = Target::new(&request.path)?;
         let _turn = self.pending.begin(target.to_string())?;
-        target.remove().map_err(failed(format_args!("cannot unmount {target}")))?;
+        let unmount = || {
+            let bound = target.mount()?;
+            target.remove()?;
+            // Another node may be waiting for the claim.
+            bound.map_or(Ok(()), |bound| self.mounts.unmount_if_unused(bound.device))
+        };
+        unmount().map_err(failed(format_args!("cannot unmount {target}")))?;
         tracing::info!("unmounted {} from {target}", request.volume_id);
         Ok(Empty {})
     }

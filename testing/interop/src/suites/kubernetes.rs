@@ -2,11 +2,13 @@
 //!
 //! All servers are in labs, which have no route out. The scenarios with a cluster share one, and restore what they break.
 
+mod access_modes;
 mod calls;
 pub(super) mod client;
 mod cluster;
 mod crashes;
 mod demo;
+mod late_calls;
 mod manifests;
 pub(super) mod plugins;
 mod pods;
@@ -42,6 +44,7 @@ const LAB: Need = Need::All(&[
     Need::Program("setfattr"),
 ]);
 const ORIGINAL: Need = Need::All(&[LAB, Need::Path("/usr/sbin/glusterd")]);
+const WITH_PYTHON: Need = Need::All(&[LAB, Need::Program("python3")]);
 const CLUSTER: Need = Need::All(&[
     LAB,
     Need::Program("micromamba"),
@@ -91,6 +94,10 @@ const OWN: &[Scenario<Context>] = &[
     scenario!("claims-on-glusterfs", true, ORIGINAL, |_| calls::claims(Pool::Original)),
     scenario!("statuses", true, LAB, |_| calls::statuses()),
     scenario!("snapshots", true, LAB, |_| snapshots::claims()),
+    scenario!("late-calls", true, LAB, |_| late_calls::controllers()),
+    scenario!("one-node-on-lockstep", true, LAB, |_| access_modes::one_node(Pool::Lockstep)),
+    scenario!("one-node-on-glusterfs", false, ORIGINAL, |_| access_modes::one_node(Pool::Original)),
+    scenario!("modes-and-users", true, WITH_PYTHON, |_| access_modes::several_modes_and_users()),
     scenario!("outages", true, LAB, |_| crashes::outages()),
     scenario!("killed-plugins", true, LAB, |_| crashes::killed_plugins()),
 ];

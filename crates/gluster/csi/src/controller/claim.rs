@@ -1,7 +1,9 @@
-//! A claim's directory, and the order of the steps that create, expand and delete it.
+//! Finds, expands and deletes a claim. `creation` has the steps that make one.
 //!
-//! *Invariant:* a claim's record exists before its directory and after it, and has terms only once the directory has
-//! its limit and mode. So an interrupted call is never mistaken for a finished one, or its directory for a foreign one.
+//! *Invariant:* a claim's record exists before its directory and after it. A call changes only the record and the
+//! directory that it has found or made, and never others that have got their names. So it may stall at any step.
+
+mod creation;
 
 use std::fmt::Display;
 use std::io;
@@ -9,13 +11,11 @@ use std::io;
 use gluster_mount::directories::Directory;
 use tonic::Status;
 
-use super::parameters::{Parameters, Size};
-use super::record::{Record, Terms};
+use super::parameters::Size;
+use super::record::{Record, State, Terms};
 use crate::errors::failed;
 use crate::volume_id::VolumeId;
-
-/// Other users of the volume cannot list the claims.
-const PARENT_MODE: u32 = 0o711;
+pub use creation::Order;
 
 pub fn not_ours(id: impl Display) -> Status {
     Status::failed_precondition(format!(
@@ -37,12 +37,60 @@ pub struct Contents {
 }
 
 /// What exists of a claim.
-#[derive(Default)]
-struct Found {
-    parent: Option<Directory>,
+enum Found {
+    Nothing,
+    /// A directory that the driver has not made.
+    Foreign(Directory),
+    Own(Parts, State),
+}
+
+/// A record, and the directory that had the claim's name while that was its record.
+struct Parts {
+    parent: Directory,
+    name: String,
+    record: Record,
     directory: Option<Directory>,
-    record: Option<Record>,
-    terms: Option<Terms>,
+}
+
+/// A directory that pods can use.
+struct Usable {
+    directory: Directory,
+    /// Absent if the driver has not made the directory.
+    record: Option<(Record, Terms)>,
+}
+
+impl Parts {
+    fn remove_directory(&self) -> io::Result<()> {
+        if let Some(directory) = &self.directory {
+            self.parent.remove_exactly(self.name.as_bytes(), directory)?;
+        }
+        self.parent.sync()
+    }
+
+    /// Fails with ENOTEMPTY if the directory has files.
+    fn remove_if_empty(&self) -> io::Result<()> {
+        self.remove_directory()?;
+        done_if_gone(self.record.remove())
+    }
+
+    fn remove(&self) -> io::Result<()> {
+        if let Some(directory) = &self.directory {
+            done_if_gone(directory.clear())?;
+        }
+        self.remove_if_empty()
+    }
+}
+
+/// Whether an error may mean that another call has removed what this one works on.
+fn is_gone(why: &io::Error) -> bool {
+    matches!(why.kind(), io::ErrorKind::NotFound | io::ErrorKind::StaleNetworkFileHandle)
+}
+
+fn done_if_gone(removal: io::Result<()>) -> io::Result<()> {
+    match removal {
+        Err(why) if is_gone(&why) => Ok(()),
+        removal => removal,
+    }
 }
 
 impl<'a> Claim<'a> {
@@ -50,38 +98,69 @@ impl<'a> Claim<'a> {
         Self { root, id }
     }
 
-    fn find(&self) -> Result<Found, Status> {
-        let look = || {
-            let Some((name, above)) = self.id.names().split_last() else {
-                return Ok(Found { directory: Some(self.root.clone()), ..Found::default() });
-            };
-            let step = |found: Option<Directory>, name: &String| {
-                found.map_or(Ok(None), |it| it.child(name.as_bytes()))
-            };
-            let Some(parent) = above.iter().try_fold(Some(self.root.clone()), step)? else {
-                return Ok(Found::default());
-            };
-            let (directory, record) = (parent.child(name.as_bytes())?, Record::find(&parent, name)?);
-            let terms = record.as_ref().map(Record::terms).transpose()?.flatten();
-            Ok::<_, io::Error>(Found { parent: Some(parent), directory, record, terms })
+    /// Returns `None` if another call has made or removed the record meanwhile.
+    fn look(&self) -> io::Result<Option<Found>> {
+        let Some((name, above)) = self.id.names().split_last() else {
+            return Ok(Some(Found::Foreign(self.root.clone())));
         };
-        look().map_err(failed(format_args!("cannot look up {}", self.id)))
+        let step =
+            |found: Option<Directory>, name: &String| found.map_or(Ok(None), |it| it.child(name.as_bytes()));
+        let Some(parent) = above.iter().try_fold(Some(self.root.clone()), step)? else {
+            return Ok(Some(Found::Nothing));
+        };
+        let Some(record) = Record::find(&parent, name)? else {
+            let found = parent.child(name.as_bytes())?.map_or(Found::Nothing, Found::Foreign);
+            return Ok(Record::find(&parent, name)?.is_none().then_some(found));
+        };
+        // The state comes first, so that a complete claim without a directory has really lost it.
+        let state = record.state();
+        let directory = parent.child(name.as_bytes())?;
+        if !record.is_current()? {
+            return Ok(None);
+        }
+        Ok(Some(Found::Own(Parts { parent, name: name.clone(), record, directory }, state?)))
     }
 
-    fn absent(&self) -> Status {
-        Status::not_found(format!("{} does not exist", self.id))
+    fn find(&self) -> Result<Found, Status> {
+        self.look()
+            .map_err(failed(format_args!("cannot look up {}", self.id)))?
+            .ok_or_else(|| self.contended())
+    }
+
+    fn contended(&self) -> Status {
+        Status::aborted(format!("another controller is working on {}", self.id))
+    }
+
+    fn usable(&self) -> Result<Usable, Status> {
+        match self.find()? {
+            Found::Foreign(directory) => Ok(Usable { directory, record: None }),
+            Found::Own(Parts { record, directory: Some(directory), .. }, State::Complete(terms)) => {
+                Ok(Usable { directory, record: Some((record, terms)) })
+            }
+            Found::Own(Parts { directory: Some(_), .. }, _) => {
+                Err(Status::not_found(format!("{} is being created or deleted", self.id)))
+            }
+            _ => Err(Status::not_found(format!("{} does not exist", self.id))),
+        }
     }
 
     pub fn confirm_existence(&self) -> Result<(), Status> {
-        self.find()?.directory.map(drop).ok_or_else(|| self.absent())
+        self.usable().map(drop)
+    }
+
+    /// See [`Terms::widest_access_mode`].
+    pub fn widest_access_mode(&self) -> Result<Option<i32>, Status> {
+        Ok(match self.find()? {
+            Found::Own(_, State::Complete(terms)) => terms.widest_access_mode,
+            _ => None,
+        })
     }
 
     pub fn contents(&self) -> Result<Contents, Status> {
-        let Found { directory, terms, .. } = self.find()?;
-        Ok(Contents {
-            directory: directory.ok_or_else(|| self.absent())?,
-            capacity_bytes: terms.map_or(0, |it| it.capacity_bytes),
-        })
+        let Usable { directory, record } = self.usable()?;
+        let capacity = record.map_or(Ok(0), |(record, terms)| record.capacity_bytes(terms));
+        let capacity_bytes = capacity.map_err(failed(format_args!("cannot read the size of {}", self.id)))?;
+        Ok(Contents { directory, capacity_bytes })
     }
 
     /// Claims may add up to more than the volume, but one that is larger by itself could never be filled.
@@ -103,128 +182,64 @@ impl<'a> Claim<'a> {
         Ok(())
     }
 
-    /// Returns the claim's capacity. `open` is called only if the claim has yet to be filled from `snapshot_id`.
-    pub fn create(
-        &self,
-        parameters: &Parameters,
-        size: Size,
-        snapshot_id: Option<&str>,
-        open: impl FnOnce(&str) -> Result<Contents, Status>,
-    ) -> Result<i64, Status> {
-        let snapshot = snapshot_id.and_then(|id| u64::from_str_radix(&crate::digest(id)[..16], 16).ok());
-        let (Parameters { mode, has_quota, .. }, id) = (parameters, self.id);
-        match self.find()? {
-            Found { directory: Some(_), record: None, .. } => {
-                Err(Status::already_exists(format!("{id} exists, and was not created by this driver")))
-            }
-            Found { directory: Some(_), record: Some(record), terms: Some(terms), .. } => {
-                let bytes = terms.capacity_bytes;
-                if !size.admits(bytes)
-                    || (terms.has_quota, terms.mode, terms.snapshot) != (*has_quota, *mode, snapshot)
-                {
-                    return Err(Status::already_exists(format!(
-                        "{id} exists, with other parameters or another size ({bytes} bytes)"
-                    )));
-                }
-                // The earlier call may have ended before the terms were on every brick's disk.
-                record.store(terms).map(|()| bytes).map_err(failed(format_args!("cannot create {id}")))
-            }
-            leftovers => {
-                let terms =
-                    Terms { capacity_bytes: size.bytes(), has_quota: *has_quota, mode: *mode, snapshot };
-                let contents = snapshot_id.map(open).transpose()?;
-                if let Some(needed) = contents
-                    .as_ref()
-                    .map(|it| it.capacity_bytes)
-                    .filter(|it| (1..*it).contains(&terms.capacity_bytes))
-                {
-                    return Err(Status::out_of_range(format!(
-                        "the snapshot is of a claim of {needed} bytes: ask for as many"
-                    )));
-                }
-                // A copy that was interrupted begins again.
-                if contents.is_some() && leftovers.directory.is_some() {
-                    self.delete()?;
-                }
-                let needs_limit = terms.has_quota && terms.capacity_bytes > 0;
-                self.check_volume(terms.capacity_bytes, needs_limit)?;
-                // Terms without a directory are those of a claim whose deletion was interrupted.
-                let outdated = leftovers.record.filter(|_| leftovers.terms.is_some());
-                let made = outdated
-                    .map_or(Ok(()), Record::remove)
-                    .and_then(|()| self.make(terms, needs_limit, contents.as_ref()));
-                // Kubernetes does not delete a claim that it has given up.
-                if made.is_err() && contents.is_some() {
-                    self.delete()?;
-                }
-                made.map_err(failed(format_args!("cannot create {id}")))?;
-                tracing::info!(bytes = terms.capacity_bytes, "created {id}");
-                Ok(terms.capacity_bytes)
-            }
-        }
-    }
-
-    fn make(&self, terms: Terms, needs_limit: bool, contents: Option<&Contents>) -> io::Result<()> {
-        let (name, above) = self.id.names().split_last().ok_or(io::ErrorKind::AlreadyExists)?;
-        let parent = above.iter().try_fold(self.root.clone(), |directory, name| {
-            let child = directory.child_or_new(name.as_bytes(), PARENT_MODE)?;
-            directory.sync().map(|()| child)
-        })?;
-        let record = Record::begin(&parent, name)?;
-        let directory = parent.child_or_new(name.as_bytes(), terms.mode)?;
-        if needs_limit {
-            directory.set_limit_bytes(terms.capacity_bytes)?;
-        }
-        // mkdir drops the set-ID bits.
-        directory.set_mode(terms.mode)?;
-        contents.map_or(Ok(()), |contents| contents.directory.copy_into(&directory))?;
-        directory.sync()?;
-        parent.sync()?;
-        record.store(terms)
-    }
-
     /// Returns the claim's capacity, which never shrinks. A directory that the driver has not made gets no limit unless it has one.
     pub fn expand(&self, size: Size) -> Result<i64, Status> {
-        let (id, Found { directory, record, terms, .. }) = (self.id, self.find()?);
-        let directory = directory.ok_or_else(|| self.absent())?;
-        let limit = directory.limit_bytes().map_err(failed(format_args!("cannot read the limit of {id}")))?;
-        let current = terms.map(|terms| terms.capacity_bytes).max(limit).unwrap_or(0);
+        let (id, claim) = (self.id, self.usable()?);
+        let unreadable = || failed::<io::Error>(format!("cannot read the limit of {id}"));
+        let limit = claim.directory.limit_bytes().map_err(unreadable())?;
+        let current = claim.recorded_bytes().map_err(unreadable())?.max(limit.unwrap_or(0));
         let capacity_bytes = size.bytes().max(current);
         if !size.admits(capacity_bytes) {
             return Err(Status::out_of_range(format!("{id} has {current} bytes, and cannot shrink")));
         }
-        let needs_limit = limit.is_some() || terms.is_some_and(|terms| terms.has_quota);
+        let needs_limit = limit.is_some() || claim.record.as_ref().is_some_and(|(_, terms)| terms.has_quota);
         // The size of a volume with a limit on its root is that limit.
         if !id.names().is_empty() {
             self.check_volume(capacity_bytes, needs_limit)?;
         }
-        let apply = || {
-            if needs_limit {
-                directory.set_limit_bytes(capacity_bytes)?;
-                directory.sync()?;
-            }
-            record
-                .zip(terms)
-                .map_or(Ok(()), |(record, terms)| record.store(Terms { capacity_bytes, ..terms }))
-        };
-        apply().map_err(failed(format_args!("cannot expand {id}")))?;
+        let capacity_bytes =
+            claim.expand(capacity_bytes, needs_limit).map_err(failed(format_args!("cannot expand {id}")))?;
         tracing::info!(bytes = capacity_bytes, "expanded {id}");
         Ok(capacity_bytes)
     }
 
     pub fn delete(&self) -> Result<(), Status> {
-        let Found { parent, directory, record, .. } = self.find()?;
-        let (Some(parent), Some(record), Some(name)) = (parent, record, self.id.names().last()) else {
-            return directory.map_or(Ok(()), |_| Err(not_ours(self.id)));
+        let (parts, state) = match self.find()? {
+            Found::Nothing => return Ok(()),
+            Found::Foreign(_) => return Err(not_ours(self.id)),
+            Found::Own(parts, state) => (parts, state),
         };
         let remove = || {
-            directory.map_or(Ok(()), |directory| directory.clear())?;
-            parent.remove_child(name.as_bytes())?;
-            parent.sync()?;
-            record.remove()
+            if matches!(state, State::Complete(_)) {
+                done_if_gone(parts.record.retract())?;
+            }
+            parts.remove()
         };
         remove().map_err(failed(format_args!("cannot delete {}", self.id)))?;
         tracing::info!("deleted {}", self.id);
         Ok(())
+    }
+}
+
+impl Usable {
+    fn recorded_bytes(&self) -> io::Result<i64> {
+        self.record.as_ref().map_or(Ok(0), |(record, terms)| record.capacity_bytes(*terms))
+    }
+
+    /// Reads the record again after setting the limit, because a stalled call may have set it after a later one.
+    fn expand(&self, mut bytes: i64, needs_limit: bool) -> io::Result<i64> {
+        if let Some((record, _)) = &self.record {
+            record.expand(bytes)?;
+        }
+        loop {
+            if needs_limit {
+                self.directory.set_limit_bytes(bytes)?;
+                self.directory.sync()?;
+            }
+            match self.recorded_bytes()? {
+                larger if larger > bytes => bytes = larger,
+                _ => return Ok(bytes),
+            }
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! A claim's snapshot is its directory in a snapshot of the whole volume. Its ID is `CLAIM#SNAPSHOT`.
 
 use gluster_format::snapshot_order::{NAME_PREFIX, state};
-use gluster_mount::directories::{VolumeClient, VolumeError};
+use gluster_mount::directories::{Directory, VolumeClient, VolumeError};
 use tonic::{Code, Status};
 
 use super::claim::{Claim, Contents};
@@ -48,16 +48,18 @@ impl Controller {
 
     pub(super) fn open_snapshot(&self, snapshot_id: &str) -> Result<Contents, Status> {
         let (claim, name) = parse_snapshot_id(snapshot_id)?;
+        Claim::new(self.snapshot_root(&claim, name)?, &claim).contents()
+    }
+
+    fn snapshot_root(&self, claim: &VolumeId, name: &str) -> Result<Directory, Status> {
         let (servers, key) = (self.pools.servers(claim.pool())?, format!("snaps/{name}/{}", claim.volume()));
-        let root =
-            VolumeClient::new(servers.hosts(), &format!("/{key}")).root().map_err(|why| match why {
-                VolumeError::Unknown => Status::not_found(format!(
-                    "snapshot {name} of {} does not exist, or is not activated",
-                    claim.volume()
-                )),
-                why => unusable(&servers.source(&key), &why),
-            })?;
-        Claim::new(root, &claim).contents()
+        VolumeClient::new(servers.hosts(), &format!("/{key}")).root().map_err(|why| match why {
+            VolumeError::Unknown => Status::not_found(format!(
+                "snapshot {name} of {} does not exist, or is not activated",
+                claim.volume()
+            )),
+            why => unusable(&servers.source(&key), &why),
+        })
     }
 
     pub(super) fn create_snapshot(
@@ -74,12 +76,28 @@ impl Controller {
         }
         let claim = parse_id(&source_volume_id)?;
         let name = format!("{NAME_PREFIX}{}-{}", digest(&name), digest(&claim.to_string()));
-        self.claim(&claim)?.confirm_existence()?;
+        match self.claim(&claim)?.confirm_existence() {
+            // An earlier call may have taken the snapshot before the claim was deleted.
+            Err(absent) if absent.code() == Code::NotFound => match self.snapshot_root(&claim, &name) {
+                Err(status) if status.code() == Code::NotFound => return Err(absent),
+                root => drop(root?),
+            },
+            existence => existence?,
+        }
         let creation_time = Some(Timestamp { seconds: self.order(&claim, &name, true)? });
         let snapshot_id = format!("{claim}#{name}");
         // The snapshot exists, so the caller must come back for it.
-        let contents =
-            self.open_snapshot(&snapshot_id).map_err(|status| Status::unavailable(status.message()))?;
+        let root =
+            self.snapshot_root(&claim, &name).map_err(|status| Status::unavailable(status.message()))?;
+        let contents = match Claim::new(root, &claim).contents() {
+            Ok(contents) => contents,
+            // The claim was deleted before the snapshot was taken. The caller gets no ID with which to delete that.
+            Err(absent) if absent.code() == Code::NotFound => {
+                self.order(&claim, &name, false)?;
+                return Err(absent);
+            }
+            Err(status) => return Err(Status::unavailable(status.message())),
+        };
         tracing::info!("took {snapshot_id}");
         let snapshot = Snapshot {
             size_bytes: contents.capacity_bytes,

@@ -23,6 +23,9 @@ use crate::errors::about;
 /// The mount namespace comes last, because it changes what /proc is.
 const NAMESPACES: [&str; 5] = ["cgroup", "ipc", "net", "uts", "mnt"];
 
+/// Pods with a user namespace need ID-mapped mounts. The kernel alone then checks permissions, so it must know ACLs.
+const DEFAULT_OPTIONS: &str = "idmap,acl";
+
 const CGROUP: &str = "lockstep-csi";
 
 /// The daemons' status sockets, which `lockstep status` reads on the node and in the plug-in's pod.
@@ -59,7 +62,7 @@ pub fn mount(arguments: &MountArguments) -> io::Result<ExitStatus> {
     enter_root(&state.daemon_files(), directory.path()).map_err(about("cannot build the daemon's root"))?;
     let mut command = Command::new(Path::new("/usr").join(PROGRAM));
     command.arg("mount.glusterfs").arg(source).arg(directory.mount_point());
-    command.arg("-o").arg(format!("log-file={},{options}", logs::path(name)));
+    command.arg("-o").arg(format!("log-file={},{DEFAULT_OPTIONS},{options}", logs::path(name)));
     command.env_clear().stdin(Stdio::null()).status().map_err(about("cannot run mount.glusterfs"))
 }
 

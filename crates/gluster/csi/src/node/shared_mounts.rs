@@ -1,4 +1,5 @@
-//! The mounts from which claims are bound: one for each volume and set of options.
+//! The mounts from which claims are bound: one for each volume and set of options, and one for each claim that excludes
+//! other nodes.
 
 use std::collections::HashMap;
 use std::fs::{self, File, Permissions, TryLockError};
@@ -14,14 +15,12 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use tonic::{Code, Status};
 
+use super::mount_plan::MountPlan;
 use super::state_directory::{MountDirectory, StateDirectory};
-use super::target::{Place, detach, is_dead, volume_on};
+use super::target::{Place, Target, detach, is_dead, volume_on};
 use crate::errors::{about, failed};
 use crate::pools::Servers;
 use crate::volume_id::VolumeId;
-
-/// How much of a volume's name is in its mount's.
-const NAME_BYTES_MAX: usize = 32;
 
 /// *Invariant:* a mount stays while a call holds it or a claim is bound from it.
 pub struct SharedMounts {
@@ -72,11 +71,16 @@ impl SharedMounts {
         Hold { mounts: self, name }
     }
 
-    /// Mounts the directory `top` unless it is mounted with these options.
-    pub fn hold(&self, servers: &Servers, top: &VolumeId, options: &str) -> Result<SharedMount<'_>, Status> {
-        let name =
-            format!("{:.NAME_BYTES_MAX$}-{}", top.volume(), crate::digest(&format!("{top}\0{options}")));
-        let hold = self.hold_named(name);
+    /// Whether the plan's claim is bound on `target` from the plan's mount, and that has its daemon.
+    pub fn is_bound(&self, plan: &MountPlan, target: &Target) -> io::Result<bool> {
+        let point = self.state.mount(&plan.name()).mount_point();
+        let Some((shared, bound)) = volume_on(&point)?.zip(target.mount()?) else { return Ok(false) };
+        Ok(Place::of(&bound) == place(&shared, plan.below()) && !is_dead(&point))
+    }
+
+    /// Makes the plan's mount unless it exists.
+    pub fn hold(&self, servers: &Servers, plan: &MountPlan) -> Result<SharedMount<'_>, Status> {
+        let hold = self.hold_named(plan.name());
         let directory = self.state.mount(&hold.name);
         let unusable = || failed::<io::Error>(format!("cannot use {}", directory.path().display()));
         let lock = lock(&directory).map_err(unusable())?;
@@ -89,7 +93,7 @@ impl SharedMounts {
             detach(&point).map_err(unusable())?;
         }
         if volume_on(&point).map_err(unusable())?.is_none() {
-            self.start(&hold.name, servers, top, options, lock)?;
+            self.start(&hold.name, servers, plan, lock)?;
         }
         let mount = volume_on(&point).map_err(unusable())?.ok_or_else(|| {
             Status::failed_precondition(format!(
@@ -101,18 +105,11 @@ impl SharedMounts {
     }
 
     /// The process that mounts outlives a killed plug-in, and keeps the next one waiting by holding `lock`.
-    fn start(
-        &self,
-        name: &str,
-        servers: &Servers,
-        top: &VolumeId,
-        options: &str,
-        lock: File,
-    ) -> Result<(), Status> {
-        let source = &servers.source(&top.path());
+    fn start(&self, name: &str, servers: &Servers, plan: &MountPlan, lock: File) -> Result<(), Status> {
+        let source = &servers.source(&plan.top().path());
         let run = || {
             let mut command = Command::new(std::env::current_exe()?);
-            command.args(["csi", "mount", "--"]).arg(self.state.path()).args([name, source, options]);
+            command.args(["csi", "mount", "--"]).arg(self.state.path()).args([name, source, &plan.options()]);
             command.stdin(lock).stdout(Stdio::null()).output()
         };
         let output = run().map_err(failed(format_args!("cannot mount {source}")))?;
@@ -121,10 +118,21 @@ impl SharedMounts {
             return Ok(());
         }
         let message = String::from_utf8_lossy(&output.stderr);
+        if let Some((_, host)) = message.split_once(gluster_mount::EXCLUDED) {
+            return Err(Status::failed_precondition(format!(
+                "{} is ReadWriteOnce, and {} has it mounted for writing: it is free when the pods there have ended, or \
+                 about a minute after that node has gone silent",
+                plan.claim(),
+                host.trim()
+            )));
+        }
         let denials = message.matches("send its volfile: No such file or directory").count();
         let code = match &message {
             _ if denials >= servers.hosts().len() => Code::NotFound,
             text if text.contains("Authentication failed") => Code::PermissionDenied,
+            text if text.contains(&format!("{}: No such file or directory", plan.below().join("/"))) => {
+                Code::NotFound
+            }
             _ => Code::Unavailable,
         };
         Err(Status::new(code, format!("cannot mount the volume ({}): {}", output.status, message.trim())))
@@ -136,8 +144,22 @@ impl SharedMounts {
 
     /// A daemon ends when the last container has let go of its mount.
     pub fn unmount_unused(&self) -> io::Result<()> {
+        self.unmount_unused_of(|_| true)
+    }
+
+    /// Like [`Self::unmount_unused`], for the mount with this device number.
+    pub fn unmount_if_unused(&self, device: (u32, u32)) -> io::Result<()> {
+        let table = mountinfo::own()?;
+        let points =
+            Vec::from_iter(table.iter().filter(|it| it.device == device).map(|it| Path::new(&it.point)));
+        self.unmount_unused_of(|name| points.contains(&self.state.mount(name).mount_point().as_path()))
+    }
+
+    fn unmount_unused_of(&self, is_meant: impl Fn(&str) -> bool) -> io::Result<()> {
         let holders = self.holders.lock();
-        for name in self.state.mount_names()?.iter().filter(|name| !holders.contains_key(*name)) {
+        for name in
+            self.state.mount_names()?.iter().filter(|name| !holders.contains_key(*name) && is_meant(name))
+        {
             let directory = self.state.mount(name);
             let lock = File::open(directory.path())?;
             match lock.try_lock() {
@@ -215,10 +237,14 @@ fn bound_from(shared: &Mount) -> io::Result<impl Iterator<Item = Mount>> {
         .filter(|mount| mount.device == shared.device && mount.point != shared.point))
 }
 
+fn place(shared: &Mount, names: &[String]) -> Place {
+    Place { device: shared.device, root: format!("/{}", names.join("/")) }
+}
+
 impl SharedMount<'_> {
     /// The directory that `names` lead to.
     pub fn place(&self, names: &[String]) -> Place {
-        Place { device: self.mount.device, root: format!("/{}", names.join("/")) }
+        place(&self.mount, names)
     }
 
     pub fn is_published(&self, place: &Place) -> io::Result<bool> {

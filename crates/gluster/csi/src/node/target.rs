@@ -111,7 +111,7 @@ impl Target {
     pub fn usage(&self) -> Result<Vec<VolumeUsage>, String> {
         let degradation = gluster_mount::degradation(&self.0).map_err(|errno| match errno {
             Errno::NOTCONN | Errno::CONNABORTED => {
-                "the mount's daemon has ended: delete the pod to mount again".to_owned()
+                "the mount's daemon has ended, or has lost the claim to another node: delete the pod to mount again".to_owned()
             }
             errno => format!("the mount does not report its health: {}", io::Error::from(errno)),
         })?;

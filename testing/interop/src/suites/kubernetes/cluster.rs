@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::path::PathBuf;
 
+use image_archive::REPOSITORY;
 use tempfile::TempDir;
 
 use super::programs;
@@ -83,7 +84,10 @@ impl Cluster {
             true => format!("--set volume=data {SIDECAR_IMAGES}"),
             false => "--set controller.enabled=false".to_owned(),
         };
-        self.control().run(&format!("helm install {release} {CHART} {options} {controller}"));
+        let image = format!(
+            "--set image.repository={REPOSITORY},image.architectures={{$(dpkg --print-architecture)}}"
+        );
+        self.control().run(&format!("helm install {release} {CHART} {image} {options} {controller}"));
         self.await_driver(release);
     }
 

@@ -1,5 +1,7 @@
 //! Both plug-ins as services on a lab server, without Kubernetes, and a pool of one server.
 
+use std::sync::Arc;
+
 use gluster_csi::messages::{
     CapacityRange, CreateSnapshotRequest, CreateSnapshotResponse, CreateVolumeRequest, CreateVolumeResponse,
     DeleteVolumeRequest, Empty, Enumerated, ExpandRequest, ExpandResponse, Map, MountVolume, PublishRequest,
@@ -27,7 +29,9 @@ pub enum Pool {
 pub struct Plugins {
     controller: Client,
     node: Client,
-    site: Site,
+    site: Arc<Site>,
+    /// The server that runs both.
+    host: &'static str,
     kind: Pool,
 }
 
@@ -88,15 +92,28 @@ fn published(target: &str) -> PublishedVolume {
 impl Plugins {
     /// The driver also has a pool `dead`, whose server refuses connections.
     pub fn start(pool: Pool) -> Self {
-        let site = Site::boot_each("csi", &["pool", "node"], |name| match (name, pool) {
-            ("node", _) => Init::Systemd,
+        Self::start_on(Self::boot(pool, &["pool", "node"]), "node", pool)
+    }
+
+    /// Like [`Self::start`], with a second pair of plug-ins on the server `rival`.
+    pub fn start_two(pool: Pool) -> [Self; 2] {
+        let site = Self::boot(pool, &["pool", "node", "rival"]);
+        ["node", "rival"].map(|host| Self::start_on(Arc::clone(&site), host, pool))
+    }
+
+    fn boot(pool: Pool, names: &'static [&'static str]) -> Arc<Site> {
+        let site = Site::boot_each("csi", names, |name| match (name, pool) {
+            ("node" | "rival", _) => Init::Systemd,
             (_, Pool::Lockstep) => Init::Tiny,
             (_, Pool::Original) => Init::Originals,
         });
         site.server("pool").run("glusterd");
-        let [controller, node] =
-            ["controller", "node"].map(|plugin| start(site.server("node"), plugin, pool));
-        Self { controller, node, site, kind: pool }
+        Arc::new(site)
+    }
+
+    fn start_on(site: Arc<Site>, host: &'static str, pool: Pool) -> Self {
+        let [controller, node] = ["controller", "node"].map(|plugin| start(site.server(host), plugin, pool));
+        Self { controller, node, site, host, kind: pool }
     }
 
     pub fn pool(&self) -> Server<'_> {
@@ -104,7 +121,12 @@ impl Plugins {
     }
 
     pub fn node(&self) -> Server<'_> {
-        self.site.server("node")
+        self.site.server(self.host)
+    }
+
+    /// Applies a fault such as `link-down` to the plug-ins' server.
+    pub fn fault(&self, name: &str) {
+        self.site.lab().fault(&[name, self.host]);
     }
 
     /// Starts a volume of a `kind` such as `replica 3`. `commands` follow `gluster volume`, with `@` for its name.

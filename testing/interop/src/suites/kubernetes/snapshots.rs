@@ -14,7 +14,8 @@ const FILL: &str = "cd /mnt/a; mkdir -p d/e; head -c 9M /dev/urandom >d/large; l
 
 const LISTING: &str = r"find . -printf '%p %y %m %U:%G %l %T@\n' -type f -printf '%p %n %s\n' | sort; find . -type f | sort | xargs cksum; getfattr -d link";
 
-fn from(snapshot_id: &str, volume: &str, bytes: i64) -> CreateVolumeRequest {
+/// The request for the claim `b` with a snapshot's contents.
+pub fn from(snapshot_id: &str, volume: &str, bytes: i64) -> CreateVolumeRequest {
     let snapshot =
         Some(SnapshotReference { snapshot_id: snapshot_id.to_owned(), ..SnapshotReference::default() });
     CreateVolumeRequest {
