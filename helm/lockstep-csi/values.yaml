@@ -9,7 +9,10 @@ pools: {}
 driverName: gluster.csi.lockstep
 
 image:
-  repository: localhost/lockstep
+  # Where you have pushed the image, or localhost/lockstep if you have imported it on every node. Required.
+  repository: ""
+  # The plug-ins run only on nodes that the image was built for. A packaged chart names the architecture of its image.
+  architectures: [amd64]
   # The chart's appVersion by default.
   tag: ""
   pullPolicy: IfNotPresent
@@ -40,6 +43,7 @@ tls:
 controller:
   # Without the controller there is no StorageClass, and only existing directories can be claimed.
   enabled: true
+  # Each needs a node of its own.
   replicas: 1
   provisionerImage: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0
   resizerImage: registry.k8s.io/sig-storage/csi-resizer:v2.2.1

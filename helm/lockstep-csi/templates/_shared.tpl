@@ -4,7 +4,8 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
 {{- define "lockstep.image" -}}
-image: {{ printf "%s:%s" .Values.image.repository (default .Chart.AppVersion .Values.image.tag) | quote }}
+{{- $repository := required "set image.repository to where you have pushed the image, or to localhost/lockstep if you have imported it on every node" .Values.image.repository -}}
+image: {{ printf "%s:%s" $repository (default .Chart.AppVersion .Values.image.tag) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end }}
 
@@ -21,6 +22,16 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 hostNetwork: true
 dnsPolicy: Default
 imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+{{- end }}
+
+{{/* The entry of `affinity` that keeps a pod off the nodes on which the image cannot run. */}}
+{{- define "lockstep.nodeAffinity" -}}
+{{- with .Values.image.architectures -}}
+nodeAffinity:
+  requiredDuringSchedulingIgnoredDuringExecution:
+    nodeSelectorTerms:
+      - matchExpressions: [{key: kubernetes.io/arch, operator: In, values: {{ toJson . }}}]
+{{- end }}
 {{- end }}
 
 {{/* The Secret appears where GlusterFS has its files. */}}

@@ -12,6 +12,8 @@ metadata:
   labels: {{- include "lockstep.labels" . | nindent 4 }}
 spec:
   replicas: {{ .Values.controller.replicas }}
+  # A new pod may need the node of the one that it replaces.
+  strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
   selector:
     matchLabels: {{- include "lockstep.labels" . | nindent 6 }}
       app.kubernetes.io/component: controller
@@ -24,6 +26,14 @@ spec:
       priorityClassName: system-cluster-critical
       securityContext: {runAsUser: 0, seccompProfile: {type: RuntimeDefault}}
       nodeSelector: {{ toJson (merge (dict "kubernetes.io/os" "linux") .Values.controller.nodeSelector) }}
+      affinity: {{- include "lockstep.nodeAffinity" . | nindent 8 }}
+        # The sidecars elect their leader by host name, which is the node's. Two on one node would both lead.
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "lockstep.labels" . | nindent 18 }}
+                  app.kubernetes.io/component: controller
       tolerations: {{ toJson .Values.controller.tolerations }}
       containers:
         - name: plugin

@@ -23,6 +23,7 @@ spec:
       automountServiceAccountToken: false
       priorityClassName: system-node-critical
       nodeSelector: {{ toJson (merge (dict "kubernetes.io/os" "linux") .Values.node.nodeSelector) }}
+      affinity: {{- include "lockstep.nodeAffinity" . | nindent 8 }}
       tolerations: {{ toJson .Values.node.tolerations }}
       containers:
         - name: plugin

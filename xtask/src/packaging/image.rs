@@ -11,6 +11,8 @@ use crate::workspace::Workspace;
 use crate::{arm64, process};
 
 const CHART: &str = "lockstep-csi";
+const VALUES: &str = "values.yaml";
+const ARCHITECTURES: &str = "architectures: [amd64]";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Writes the image of `binary` and the chart beside it, and prints both paths.
@@ -31,7 +33,10 @@ pub fn build(workspace: &Workspace, binary: &Path, options: &Options) -> anyhow:
         archive.push(format!("lockstep_{VERSION}_{}.oci", image.architecture()));
     }
     let chart = archive.with_file_name(format!("{CHART}-{VERSION}.tgz"));
-    let contents = [image.to_archive(REPOSITORY, VERSION, !options.fast)?, pack_chart(workspace.root())?];
+    let contents = [
+        image.to_archive(REPOSITORY, VERSION, !options.fast)?,
+        pack_chart(workspace.root(), image.architecture())?,
+    ];
     for (path, bytes) in [archive, chart].iter().zip(contents) {
         fs::write(path, bytes).with_context(|| format!("writing {}", path.display()))?;
         println!("{}", path.display());
@@ -39,7 +44,8 @@ pub fn build(workspace: &Workspace, binary: &Path, options: &Options) -> anyhow:
     Ok(())
 }
 
-fn pack_chart(root: &Path) -> anyhow::Result<Vec<u8>> {
+/// The chart selects the nodes of `architecture`.
+fn pack_chart(root: &Path, architecture: &str) -> anyhow::Result<Vec<u8>> {
     let charts = root.join("helm");
     let description = fs::read_to_string(charts.join(CHART).join("Chart.yaml"))?;
     ensure!(
@@ -50,12 +56,20 @@ fn pack_chart(root: &Path) -> anyhow::Result<Vec<u8>> {
     for directory in [Path::new(CHART), &Path::new(CHART).join("templates")] {
         for entry in fs::read_dir(charts.join(directory))? {
             let entry = entry?;
-            if entry.file_type()?.is_file() {
+            if entry.file_name() == VALUES {
+                let values = select_architecture(&fs::read_to_string(entry.path())?, architecture)?;
+                files.add_file(directory.join(VALUES), 0o644, values.into_bytes());
+            } else if entry.file_type()?.is_file() {
                 files.add_copy(directory.join(entry.file_name()), 0o644, &entry.path())?;
             }
         }
     }
     Ok(files.to_tgz()?)
+}
+
+fn select_architecture(values: &str, architecture: &str) -> anyhow::Result<String> {
+    ensure!(values.contains(ARCHITECTURES), "helm/{CHART}/{VALUES} must have the line `{ARCHITECTURES}`");
+    Ok(values.replace(ARCHITECTURES, &format!("architectures: [{architecture}]")))
 }
 
 #[cfg(test)]
@@ -65,6 +79,8 @@ mod tests {
     #[test]
     fn the_chart_has_this_version_and_packs_alike_every_time() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        assert_eq!(pack_chart(&root).unwrap(), pack_chart(&root).unwrap());
+        let pack = |architecture| pack_chart(&root, architecture).unwrap();
+        assert_eq!(pack("amd64"), pack("amd64"));
+        assert_ne!(pack("amd64"), pack("arm64"));
     }
 }
