@@ -43,9 +43,10 @@ const SPEED_NOTE: &str =
 const LOG_LINES: u32 = 15;
 
 /// What `cargo xtask demo` shows.
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, clap::ValueEnum)]
 pub enum Demo {
     /// One server mounts a DRBD device and loses power; the other takes over
+    #[default]
     Mirror,
     /// Both servers mount GFS2 on DRBD; one loses power, is fenced, and comes back
     Gfs2,
@@ -57,6 +58,19 @@ pub enum Demo {
     Kubernetes,
 }
 
+impl Demo {
+    /// The name under which `cargo xtask setup` installs this demo's packages.
+    pub const fn need(self) -> &'static str {
+        match self {
+            Self::Mirror => "demo",
+            Self::Gfs2 => "demo-gfs2",
+            Self::Gluster => "demo-gluster",
+            Self::Migrate => "interop-gfs2-mixed",
+            Self::Kubernetes => "interop-kubernetes",
+        }
+    }
+}
+
 /// Runs `cargo xtask demo`. Prints the reason and returns false if the demo cannot run on this machine, is
 /// interrupted, or fails a check. `keep` leaves the containers running. The environment variable `LOCKSTEP`
 /// selects an existing binary.
@@ -65,23 +79,23 @@ pub fn run(workspace: &Workspace, demo: Demo, keep: bool) -> anyhow::Result<bool
         println!("{obstacle}");
         return Ok(false);
     }
+    if keep && matches!(demo, Demo::Migrate | Demo::Kubernetes) {
+        anyhow::bail!("this demo has no --keep: its servers end with it");
+    }
+    if !setup::quietly(demo.need())? {
+        println!("The demo needs the packages above.");
+        return Ok(false);
+    }
     match demo {
         Demo::Mirror => run_in_lab(workspace, Plot::Mirror, keep),
         Demo::Gfs2 => run_in_lab(workspace, Plot::Gfs2, keep),
         Demo::Gluster => run_in_lab(workspace, Plot::Gluster, keep),
-        Demo::Migrate | Demo::Kubernetes if keep => {
-            anyhow::bail!("this demo has no --keep: its servers end with it")
-        }
-        Demo::Migrate => run_in_interop(workspace, "interop-gfs2-mixed", "migrate"),
-        Demo::Kubernetes => run_in_interop(workspace, "interop-kubernetes", "web-pods"),
+        Demo::Migrate => run_in_interop(workspace, "migrate"),
+        Demo::Kubernetes => run_in_interop(workspace, "web-pods"),
     }
 }
 
-fn run_in_interop(workspace: &Workspace, needs: &'static str, demo: &str) -> anyhow::Result<bool> {
-    if !setup::quietly(needs)? {
-        println!("The demo needs the packages above.");
-        return Ok(false);
-    }
+fn run_in_interop(workspace: &Workspace, demo: &str) -> anyhow::Result<bool> {
     let programs = workspace.build_programs(&["interop", "lockstep"], Profile::Dev)?;
     let lockstep = std::env::var_os("LOCKSTEP").unwrap_or_else(|| programs.join("lockstep").into());
     process::succeeds(Command::new(programs.join("interop")).env("LOCKSTEP", lockstep).arg(demo))
@@ -89,15 +103,6 @@ fn run_in_interop(workspace: &Workspace, needs: &'static str, demo: &str) -> any
 
 /// Builds the setup that `plot` selects in containers, and shows it recovering from a power cut.
 fn run_in_lab(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<bool> {
-    let needs = match plot {
-        Plot::Mirror => "demo",
-        Plot::Gfs2 => "demo-gfs2",
-        Plot::Gluster => "demo-gluster",
-    };
-    if !setup::quietly(needs)? {
-        println!("The demo needs the packages above.");
-        return Ok(false);
-    }
     let prebuilt = std::env::var_os("LOCKSTEP");
     let lockstep = match &prebuilt {
         Some(program) => PathBuf::from(program),
@@ -143,7 +148,7 @@ fn run_in_lab(workspace: &Workspace, plot: Plot, keep: bool) -> anyhow::Result<b
 
 /// Returns a message that says why this machine cannot run the demo's containers and how to fix that, or
 /// `None` if it can.
-fn obstacle() -> Option<String> {
+pub fn obstacle() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
         return Some(
             "The demo makes servers (namespaces, overlay mounts, loop devices, FUSE) and needs root:\n  \

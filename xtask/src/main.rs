@@ -47,7 +47,7 @@ enum Command {
     /// Run the tutorial's setup in containers, and show it recovering from a power cut; or show a migration
     Demo {
         /// Which storage setup to demonstrate
-        #[arg(value_enum, default_value_t = demo::Demo::Mirror)]
+        #[arg(value_enum, default_value_t)]
         plot: demo::Demo,
         /// Leave the servers running, and print how to log in and the address of the web console
         #[arg(long)]

@@ -50,6 +50,11 @@ pub fn quietly(what: &'static str) -> anyhow::Result<bool> {
     missing.install()
 }
 
+/// Whether nothing of `what` is missing.
+pub fn is_complete(what: &'static str) -> anyhow::Result<bool> {
+    Ok(Missing::of(&need(what).into_iter().collect::<Vec<_>>())?.is_empty())
+}
+
 fn names() -> String {
     NEEDS.iter().map(|row| row.what).collect::<Vec<_>>().join(", ")
 }

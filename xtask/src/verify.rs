@@ -2,6 +2,7 @@
 
 mod background;
 mod checks;
+mod demos;
 mod deny;
 mod junit;
 mod labs;
@@ -22,7 +23,7 @@ use tests::TestRun;
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// Also run the slow lab tests, more scenarios against the originals, more seeds, and the fuzzers
+    /// Also run the slow lab tests, more scenarios against the originals, more seeds, the fuzzers, and every demo
     #[arg(long)]
     full: bool,
     /// Run only this crate's tests; may be repeated
@@ -64,6 +65,10 @@ pub fn run(workspace: &Workspace, options: &Options) -> anyhow::Result<bool> {
     let mut phases = Phases::default();
     if options.packages.is_empty() {
         check_workspace(workspace, &tests, tier, &mut phases, &mut tally)?;
+        // The demos have deadlines, so they run after the simulations have ended.
+        if tier == Tier::Full {
+            phases.run("demos", || demos::run(workspace, !options.no_setup, &mut tally))?;
+        }
     } else {
         check_packages(workspace, &tests, &mut phases, &mut tally)?;
     }
