@@ -5,6 +5,7 @@ mod admin;
 mod authorized_keys;
 mod files;
 mod gateways;
+mod key_commands;
 mod keys;
 mod link;
 mod login;

@@ -11,14 +11,14 @@ use gluster_api::{Refusal, Response, VolumeState};
 use gluster_engine::pool::{Change, GeoChange, Pool};
 use uuid::Uuid;
 
+use super::key_commands::KeyCommands;
 use super::participant::{GeoReply, GeoRequest};
 use super::preparation::Preparation;
-use super::{DIRECTORY, RELAY_PROTOCOL, accounts, authorized_keys, gateways, keys};
+use super::{RELAY_PROTOCOL, gateways};
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 use crate::glusterd::proposer::Proposer;
 use crate::glusterd::servers::Servers;
-use crate::glusterd::store_files;
 use crate::glusterd::volfiles::Volfiles;
 
 /// How long `stop` and `pause` wait for the last write to the secondary.
@@ -38,7 +38,8 @@ impl GeoAdmin {
     }
 
     fn run(&self, command: GeoCommand) -> anyhow::Result<Response> {
-        let (pool, directory) = (self.local.pool(), &self.local.settings.directory);
+        let pool = self.local.pool();
+        let keys = KeyCommands { settings: &self.local.settings, servers: &self.servers, pool: &pool };
         let mut remark = None;
         match command {
             GeoCommand::Status => return Ok(Response::Sessions(self.sessions(&pool))),
@@ -64,60 +65,12 @@ impl GeoAdmin {
             }
             GeoCommand::Act { primary, secondary, action } => self.act(&pool, primary, secondary, action)?,
             GeoCommand::CreateKeys => {
-                let key = |reply| if let GeoReply::Key(key) = reply { key } else { String::new() };
-                let all: String = self.ask_all(&pool, &GeoRequest::OwnKey)?.into_iter().map(key).collect();
-                let path = directory.join(DIRECTORY).join(keys::COMMON_FILE);
-                store_files::write_if_changed(&path, &all)?;
-                remark = Some(format!("Common secret pub file present at {}", path.display()));
+                remark = keys.create()?;
             }
-            GeoCommand::CopyKeys { file } => {
-                let keys = keys::read(&keys::path(directory, &file)?)?;
-                self.ask_all(&pool, &GeoRequest::StoreKeys { file, keys })?;
-            }
-            GeoCommand::AuthorizeKeys { user, file } => remark = self.authorize(&pool, user, &file)?,
+            GeoCommand::CopyKeys { file } => remark = keys.copy(file)?,
+            GeoCommand::AuthorizeKeys { user, file } => remark = keys.authorize(user, &file)?,
         }
         Ok(Response::Done { remark })
-    }
-
-    /// Installs a file of keys on all servers. Its name, which root has typed, decides to which volume the account
-    /// is admitted. Its content may come from that account.
-    fn authorize(&self, pool: &Pool, user: String, file: &str) -> anyhow::Result<Option<String>> {
-        let path = keys::path(&self.local.settings.directory, file)?;
-        let keys = keys::read(&path)?;
-        authorized_keys::check(&keys).with_context(|| path.display().to_string())?;
-        let names = pool.volumes.iter().map(|volume| volume.name.as_str());
-        let named: Vec<&str> =
-            names.filter(|name| user != "root" && keys::is_pushed_for(file, name)).collect();
-        let (volume, remark) = match named[..] {
-            [] => (None, None),
-            [volume] => (Some(volume.to_owned()), None),
-            _ => {
-                let remark = format!(
-                    "The keys are installed, but the file's name fits the volumes {}. To admit {user} to one, add \
-                     the line '{user} VOLUME' to {} on each server",
-                    named.join(" and "),
-                    accounts::path(&self.local.settings).display()
-                );
-                (None, Some(remark))
-            }
-        };
-        self.ask_all(pool, &GeoRequest::AuthorizeKeys { user, keys, volume })?;
-        Ok(remark)
-    }
-
-    fn ask_all(&self, pool: &Pool, request: &GeoRequest) -> anyhow::Result<Vec<GeoReply>> {
-        let replies = self
-            .servers
-            .request_all(pool.peers.iter().map(|peer| peer.id), |_| PeerRequest::Geo(request.clone()));
-        let name = |server: Uuid| {
-            pool.peer(server).map(|peer| peer.name()).filter(|it| !it.is_empty()).unwrap_or("localhost")
-        };
-        let check = |(server, reply)| match reply {
-            Ok(PeerReply::Geo(reply)) => Ok(reply),
-            Ok(PeerReply::Refused(why)) => Err(anyhow!("{}: {why}", name(server))),
-            _ => Err(anyhow!("{} is down, or runs an earlier release", name(server))),
-        };
-        replies.into_iter().map(check).collect()
     }
 
     pub fn sessions(&self, pool: &Pool) -> Vec<(Session, Option<Progress>)> {

@@ -11,8 +11,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -100,6 +100,9 @@ fn is_dropped(message: &str) -> bool {
 }
 
 fn private_directory(parent: &Path) -> io::Result<TempDir> {
+    static CLEANED: Once = Once::new();
+    // An earlier `glusterd` has left the directories of the logins that were open when it exited.
+    CLEANED.call_once(|| _ = fs::remove_dir_all(parent));
     fs::create_dir_all(parent)?;
     tempfile::Builder::new().prefix("ssh-").permissions(Permissions::from_mode(0o700)).tempdir_in(parent)
 }

@@ -5,14 +5,18 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use gluster_api::geo::Session;
 use gluster_conf::options;
+use observe::text::printable;
 
 use super::link::Link;
 use super::login::{Identity, Login};
 use super::relay::protocol::{Reply, socket_path};
-use super::{DIRECTORY, authorized_keys, keys, tunnel};
+use super::{DIRECTORY, authorized_keys, key_commands, keys, tunnel};
 use crate::glusterd::settings::Settings;
 
 const SET_PATH: &str = "PATH=$PATH:/usr/sbin:/usr/local/sbin";
+
+/// What `add_secret_pub` prints if it has nothing to remark.
+const INSTALLED: &str = "Command executed successfully.";
 
 /// The options beside which neither GlusterFS nor Lockstep allows `features.read-only`.
 const WORM_OPTIONS: [&str; 2] = ["features.worm", "features.worm-file-level"];
@@ -28,11 +32,11 @@ pub struct Preparation<'a> {
     may_confine: bool,
 }
 
-/// The WORM option that is on, according to the output of `gluster volume info`.
-fn worm_option(info: &str) -> Option<&str> {
+/// One of `keys` that is on, according to the output of `gluster volume info`.
+fn find_switched_on<'a>(info: &'a str, keys: &[&str]) -> Option<&'a str> {
     let pairs = info.lines().filter_map(|line| line.split_once(": "));
     let mut switched_on = pairs.filter(|(_, value)| options::boolean(value.trim()) == Some(true));
-    switched_on.find(|(key, _)| WORM_OPTIONS.contains(key)).map(|(key, _)| key)
+    switched_on.find(|(key, _)| keys.contains(key)).map(|(key, _)| key)
 }
 
 impl<'a> Preparation<'a> {
@@ -75,8 +79,9 @@ impl<'a> Preparation<'a> {
     /// Installs the keys, and makes the secondary read-only, as far as the account may. Returns what is left to say.
     pub fn complete(&self, session: &Session) -> anyhow::Result<Option<String>> {
         let is_root = session.secondary.user == "root";
+        let mut remark = None;
         if is_root {
-            self.install_on_all_servers(session)?;
+            remark = self.install_on_all_servers(session)?;
         } else {
             self.install_for_account(session)?;
         }
@@ -87,7 +92,7 @@ impl<'a> Preparation<'a> {
                  AuthorizedKeysFile and its log",
             )?;
         if is_root {
-            return self.make_read_only(session);
+            return Ok(key_commands::join([remark, self.make_read_only(session)?]));
         }
         Ok(Some(format!(
             "The session can log in only to {}, and has not made {volume} read-only.\n{}\nThen run there: gluster \
@@ -98,17 +103,20 @@ impl<'a> Preparation<'a> {
         )))
     }
 
-    fn install_on_all_servers(&self, session: &Session) -> anyhow::Result<()> {
+    /// Returns what the secondary's `gluster` has remarked, such as a server that it has skipped.
+    fn install_on_all_servers(&self, session: &Session) -> anyhow::Result<Option<String>> {
         let file = format!("{DIRECTORY}/{}", keys::pushed_name(session));
         let script = format!(
             "set -e; {SET_PATH}; directory=$(gluster system:: getwd); cd \"$directory\"
              mkdir -p {DIRECTORY}; cat >{file}
-             gluster system:: copy file /{file}; gluster system:: execute add_secret_pub root {file}"
+             gluster system:: copy file /{file} >/dev/null
+             gluster system:: execute add_secret_pub root {file}"
         );
-        self.login.run(&script, &self.relay_keys(session)).with_context(|| {
+        let printed = self.login.run(&script, &self.relay_keys(session)).with_context(|| {
             format!("Unable to install {file} on all servers of the secondary, from {}", self.login.gateway)
         })?;
-        Ok(())
+        let remark = printed.lines().last().filter(|line| !line.is_empty() && *line != INSTALLED);
+        Ok(remark.map(printable))
     }
 
     /// An account can change only its own files on the server to which it has logged in.
@@ -136,23 +144,27 @@ impl<'a> Preparation<'a> {
                 format!("The keys have been installed, but 'gluster {words}' fails on {}", self.login.gateway)
             })
         };
-        if let Some(option) = worm_option(&gluster(&format!("volume info {volume}"))?) {
+        let info = gluster(&format!("volume info {volume}"))?;
+        if let Some(option) = find_switched_on(&info, &WORM_OPTIONS) {
             return Ok(Some(format!("{volume} has {option} on, so features.read-only stays off")));
         }
-        gluster(&format!("volume set {volume} features.read-only on"))?;
+        // A pool without a majority refuses even a change that changes nothing.
+        if find_switched_on(&info, &["features.read-only"]).is_none() {
+            gluster(&format!("volume set {volume} features.read-only on"))?;
+        }
         Ok(None)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::worm_option;
+    use super::{WORM_OPTIONS, find_switched_on};
 
     #[test]
     fn worm_is_found_in_any_spelling_and_only_if_on() {
         let info = "Options Reconfigured:\nfeatures.worm: off\nfeatures.worm-files-deletable: on\n";
-        assert_eq!(worm_option(info), None);
+        assert_eq!(find_switched_on(info, &WORM_OPTIONS), None);
         let info = format!("{info}features.worm-file-level: enable\n");
-        assert_eq!(worm_option(&info), Some("features.worm-file-level"));
+        assert_eq!(find_switched_on(&info, &WORM_OPTIONS), Some("features.worm-file-level"));
     }
 }

@@ -17,7 +17,10 @@ use super::relay::protocol::{self, REPLY_BYTES_MAX, Reply, Request, socket_path}
 use super::{BUFFER_BYTES, keys};
 
 /// Longer than a relay may need to look up a brick's port, to connect, and to complete TLS.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(45);
+const BRICK_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// A gateway whose `glusterd` hangs is given up after this time.
+const VOLFILE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The timeout of the SETVOLUME that follows.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -30,8 +33,12 @@ struct RelayTunnel {
 }
 
 fn ask(stream: &mut UnixStream, request: &Request) -> io::Result<Reply> {
-    stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
-    stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
+    let timeout = match request {
+        Request::Volfile => VOLFILE_TIMEOUT,
+        Request::Brick { .. } => BRICK_TIMEOUT,
+    };
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
     protocol::send(stream, request)?;
     protocol::receive(stream, REPLY_BYTES_MAX)
 }
@@ -100,8 +107,8 @@ pub fn open(login: &Arc<Login>, session: &Session) -> anyhow::Result<Route> {
         Ok(tunnel) => Ok(Route { tunnel: Arc::new(tunnel), detour: Some(detour) }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(error.into()),
         Err(_) if login.has_forwarding_failed() => Err(anyhow!(
-            "sshd on {gateway} does not connect to port 24007: glusterd is down there, or AllowTcpForwarding or \
-             the key's permitopen forbids it. {detour}"
+            "sshd on {gateway} does not connect to port 24007: glusterd is down there, AllowTcpForwarding is off, \
+             or the key is confined to other volumes until 'create push-pem' adds {volume}. {detour}"
         )),
         Err(error) => Err(anyhow!("{error}. {detour}")),
     }

@@ -190,7 +190,14 @@ pub fn lost_gateway() -> anyhow::Result<()> {
     pool.start_glusterd(OTHER_NEAR, Lockstep)?;
     pool.wait_for(OTHER_NEAR, is_joined)?;
     pool.run(OTHER_NEAR, &format!("{SESSION} start"))?;
-    check_arrival(&pool, OTHER_NEAR, OTHER_FAR, "first")
+    check_arrival(&pool, OTHER_NEAR, OTHER_FAR, "first")?;
+    let keys = "geo-replication/v_s_common_secret.pem.pub";
+    let commands = format!(
+        "set -e; gluster system:: execute gsec_create; gluster system:: execute add_secret_pub root {keys}"
+    );
+    let printed = pool.run(OTHER_FAR, &commands)?;
+    ensure!(printed.matches(&host(FAR)).count() == 2, "the lost server is not named: {printed}");
+    Ok(())
 }
 
 /// GlusterFS has no relay, so the key must be able to forward ports again.
