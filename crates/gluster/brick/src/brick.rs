@@ -303,6 +303,7 @@ impl Brick {
     /// prevented at the start.
     pub fn check_reserve(&self) {
         self.store.complete_setup();
+        self.trash.complete_setup();
         self.space.check_reserve();
     }
 

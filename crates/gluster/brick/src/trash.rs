@@ -7,6 +7,8 @@
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use gluster_format::brick::INTERNAL_TRASH_GFID;
 use gluster_format::brick::TRASH_GFID;
@@ -83,15 +85,40 @@ pub struct Trash {
     store: Arc<Store>,
     policy: Arc<CurrentPolicy>,
     captures: Arc<Captures>,
+    /// The disk was too full for the trash directories.
+    lacks_directories: AtomicBool,
 }
 
 impl Trash {
     pub fn new(store: &Arc<Store>, policy: &Arc<CurrentPolicy>, captures: &Arc<Captures>) -> Self {
-        Self { store: Arc::clone(store), policy: Arc::clone(policy), captures: Arc::clone(captures) }
+        Self {
+            store: Arc::clone(store),
+            policy: Arc::clone(policy),
+            captures: Arc::clone(captures),
+            lacks_directories: false.into(),
+        }
     }
 
-    /// Creates the trash directories, or renames the existing one to its configured name.
+    /// Creates the trash directories, or renames the existing one to its configured name. A full disk only
+    /// postpones that, so that a restored brick can be read.
     pub fn prepare_trash(&self, policy: &TrashPolicy) -> Result<()> {
+        let outcome = self.place_directories(policy);
+        let is_full = matches!(outcome, Err(Errno::NOSPC | Errno::DQUOT));
+        self.lacks_directories.store(is_full, Relaxed);
+        if is_full { Ok(()) } else { outcome }
+    }
+
+    /// Repeats a [`Self::prepare_trash`] that a full disk has postponed.
+    pub fn complete_setup(&self) {
+        if let Some(policy) =
+            self.policy.get().trash.as_ref().filter(|_| self.lacks_directories.load(Relaxed))
+        {
+            // Each file that cannot be kept is logged.
+            let _ = self.prepare_trash(policy);
+        }
+    }
+
+    fn place_directories(&self, policy: &TrashPolicy) -> Result<()> {
         let (root, name) = (&self.store.tree().root, policy.directory.as_bytes());
         match self.store.tree().directory(&TRASH_GFID).and_then(|_| self.store.tree().location(&TRASH_GFID)) {
             Ok(Location { parent: ROOT, name: old }) if old == name => {}

@@ -27,6 +27,7 @@ use uuid::Uuid;
 pub use change::Change;
 pub use create::{NewBrick, NewVolume};
 pub use geo::GeoChange;
+pub use proposal::check_volfile_names;
 pub use protocol::PROTOCOL;
 pub use quota::QuotaChange;
 pub use restore::{BrickCondition, Layout, Restoration, Survey};

@@ -231,7 +231,15 @@ fn delete(gluster: &Cli, words: &[&str]) -> Result<Output, Stop> {
         _ => parse::selection(words)?,
     };
     let catalog = Catalog::fetch(gluster)?;
-    let doomed = catalog.select(selection)?;
+    let mut doomed = catalog.select(selection)?;
+    let has_none = doomed.is_empty();
+    if !matches!(selection, Selection::Snapshot(_)) {
+        for Snapshot { name, .. } in doomed.extract_if(.., |snapshot| snapshot.is_undo_point()) {
+            eprintln!(
+                "Snapshot {name} stays, because it has the files from before a restore. Delete it by its name."
+            );
+        }
+    }
     let (count, all_of_them) =
         (doomed.len(), "snapshot(s).\nDo you still want to continue and delete them? ");
     match selection {
@@ -258,6 +266,6 @@ fn delete(gluster: &Cli, words: &[&str]) -> Result<Output, Stop> {
             [xml::text("status", "Success"), xml::text("name", name), xml::text("uuid", id)],
         ));
     }
-    let text = if doomed.is_empty() { views::NONE } else { "" };
+    let text = if has_none { views::NONE } else { "" };
     Ok((text.into(), vec![xml::group("snapDelete", [xml::group("snapshots", nodes)])]))
 }

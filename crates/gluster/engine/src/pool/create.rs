@@ -136,6 +136,12 @@ impl Pool {
     }
 }
 
+impl From<&Brick> for NewBrick {
+    fn from(brick: &Brick) -> Self {
+        Self { server: brick.server, host: brick.host.clone(), path: brick.path.clone() }
+    }
+}
+
 impl NewBrick {
     pub(super) fn numbered(&self, volume: &str, number: usize) -> Brick {
         Brick {

@@ -2,11 +2,11 @@
 //! its log must still replay.
 
 use gluster_api::geo::Session;
-use gluster_api::{Geometry, Refusal, Volume};
+use gluster_api::{Brick, Geometry, Refusal, Volume};
 use gluster_conf::options::{self, TABLE, ValueType, VolumeOption};
 
 use super::create::check_order;
-use super::{Change, NewBrick, Pool};
+use super::{Change, NewBrick, Pool, SnapshotChange};
 
 /// The longest name of a file, which a brick's volfile must not exceed.
 const NAME_BYTES_MAX: usize = 254;
@@ -51,10 +51,18 @@ impl Pool {
                     "A snapshot is being taken or removed. Try again when that has ended on all servers, such as for {brick}"
                 ))
             }
+            Change::Snapshot(SnapshotChange::Exchange(restoration)) => {
+                check_volfile_names(&self.snapshot(&restoration.name)?.origin, &restoration.bricks)
+            }
             Change::HandBack => self.check_snapshot_servers(),
             _ => Ok(()),
         }
     }
+}
+
+/// Checks that a restored or cloned volume with this name could store the volfiles of these bricks.
+pub fn check_volfile_names(volume: &str, bricks: &[Brick]) -> Result<(), Refusal> {
+    check_name_lengths(volume, &Vec::from_iter(bricks.iter().map(NewBrick::from)))
 }
 
 fn check_name_lengths(volume: &str, bricks: &[NewBrick]) -> Result<(), Refusal> {
@@ -69,13 +77,7 @@ fn check_name_lengths(volume: &str, bricks: &[NewBrick]) -> Result<(), Refusal> 
 fn check_new_replicas(volume: &Volume, new: &[NewBrick], replicas: u32) -> Result<(), Refusal> {
     let each = (new.len() / volume.subvolume_count()).max(1);
     for (set, added) in volume.sets().zip(new.chunks(each)) {
-        let mut bricks: Vec<NewBrick> = (set.iter())
-            .map(|brick| NewBrick {
-                server: brick.server,
-                host: brick.host.clone(),
-                path: brick.path.clone(),
-            })
-            .collect();
+        let mut bricks: Vec<NewBrick> = set.iter().map(NewBrick::from).collect();
         bricks.extend_from_slice(added);
         check_order(&bricks, Geometry::replicated(replicas))?;
     }

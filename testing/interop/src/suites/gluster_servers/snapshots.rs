@@ -27,6 +27,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("snapshots-restore-of-lost-bricks", false, |_| restores::of_lost_bricks()),
     scenario("snapshots-restore-after-a-lost-server", false, |_| restores::after_a_lost_server()),
     scenario("snapshots-restore-of-a-grown-volume", false, |_| restores::of_a_grown_volume()),
+    scenario("snapshots-with-long-names", false, |_| restores::with_long_names()),
     scenario("snapshots-without-copy-on-write", false, |_| restores::without_copy_on_write()),
     scenario("snapshots-for-users", false, |_| for_users()),
     scenario("snapshots-interrupted", false, |_| interrupted()),

@@ -15,6 +15,9 @@ use super::{lvm, reflinks};
 use crate::glusterd::replicas::changelog_key;
 use crate::glusterd::{brick_path, disks};
 
+/// The free space without which an empty brick may fail to start.
+const EMPTY_BRICK_BYTES: u64 = 4 << 20;
+
 /// Mounts a brick that began as a copy, and marks it as the volume's. Does nothing to other bricks.
 pub fn make_ready(volume: &Volume, brick: &Brick) -> anyhow::Result<()> {
     lvm::mount(brick)?;
@@ -37,12 +40,18 @@ fn mark(copy: &Brick, id: Uuid) -> anyhow::Result<()> {
         .with_context(|| format!("cannot set {VOLUME_ID} of {}", copy.path))
 }
 
-/// The path for an empty brick `name` on the disk of a volume's brick. There is none if that disk is missing, has
-/// no directory above the brick, or is a logical volume that `glusterd` may remove.
+/// The path for an empty brick `name` on the disk of a volume's brick. There is none if that disk is missing or
+/// full, has no directory above the brick, or is a logical volume that `glusterd` may remove.
 pub fn place_beside(volume: &Volume, brick: &Brick, name: &str) -> Option<String> {
     let path = Path::new(&brick.path);
     let is_present = brick_path::is_marked(&brick.path, volume.id) || (brick.is_copy() && path.is_dir());
     if brick.logical_volume.is_some() || !is_present || disks::locate(path, 0).mount_directory == "/" {
+        return None;
+    }
+    let space = rustix::fs::statvfs(path).ok()?;
+    // Btrfs has no fixed number of inodes.
+    let has_inodes = space.f_files == 0 || space.f_ffree > 0;
+    if !has_inodes || space.f_bavail.saturating_mul(space.f_frsize) < EMPTY_BRICK_BYTES {
         return None;
     }
     let parent = path.ancestors().skip(1).find(|parent| !parent.ends_with(REFLINK_DIRECTORY))?;

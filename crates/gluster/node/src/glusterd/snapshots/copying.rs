@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_api::{Brick, Geometry, Refusal, Volume};
-use gluster_engine::pool::{Change, Making, SnapshotChange, UnusedBricks};
+use gluster_engine::pool::{Change, Making, SnapshotChange, UnusedBricks, check_volfile_names};
 use gluster_format::snapshot::{BrickReply, BrickStep, cut};
 use threads::Instant;
 use uuid::Uuid;
@@ -215,6 +215,7 @@ impl Copying {
             .check_readable_by_all(&self.local.pool(), &Change::Snapshot(SnapshotChange::Abandon { id }))?;
         let mut bricks = job.plan(order.when_down)?;
         order.stand_ins.iter().for_each(|(at, brick)| bricks.insert(*at, brick.clone()));
+        order.clone.map_or(Ok(()), |name| check_volfile_names(name, &bricks))?;
         let mut renamed_ids = Vec::new();
         for (name, (number, brick)) in order.clone.into_iter().cycle().zip(bricks.iter_mut().enumerate()) {
             let new = format!("{name}-client-{number}");

@@ -8,7 +8,7 @@ use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_api::{Volume, VolumeState};
 use gluster_conf::findings::Component;
@@ -16,7 +16,7 @@ use gluster_conf::options;
 use gluster_engine::pool::Pool;
 use gluster_format::program::Callback;
 use gluster_rpc::Server;
-use parking_lot::Mutex;
+use threads::{Instant, Mutex};
 
 use crate::glusterd::detached::{find_process, reap, spawn_detached, terminate};
 use crate::glusterd::local_server::LocalServer;

@@ -11,8 +11,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, anyhow, ensure};
 use gluster_api::Brick;
 use gluster_api::snapshot::LogicalVolume;
-use parking_lot::Mutex;
 use rustix::mount::UnmountFlags;
+use threads::Mutex;
 use uuid::Uuid;
 
 use crate::glusterd::disks;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gluster_api::Volume;
 use gluster_api::snapshot::Snapshot;
-use gluster_api::{Brick, Volume};
 use gluster_engine::pool::{BrickCondition, Layout, NewBrick, Pool, Survey};
 use uuid::Uuid;
 
@@ -70,7 +70,5 @@ fn examine(servers: &Servers, pool: &Pool, snapshot: &Snapshot) -> Vec<BrickCond
 
 /// The bricks of a layout whose directories have to be created.
 pub fn empty_bricks(layout: &Layout) -> Vec<NewBrick> {
-    let new =
-        |brick: &Brick| NewBrick { server: brick.server, host: brick.host.clone(), path: brick.path.clone() };
-    layout.empty.iter().map(|at| new(&layout.bricks[*at])).collect()
+    layout.empty.iter().map(|at| NewBrick::from(&layout.bricks[*at])).collect()
 }

@@ -89,6 +89,7 @@ pub fn undone() -> anyhow::Result<()> {
     expect(&pool, "v", "monday")?;
     write(&pool, "wednesday")?;
 
+    contains(&snapshot(&pool, 0, "delete all 2>&1")?, &["before-restore-v-1 stays"])?;
     snapshot(&pool, 0, "activate before-restore-v-1")?;
     expect(&pool, "snaps/before-restore-v-1/v", "tuesday")?;
     refuse(&pool, &format!("volume create other {} force", brick(0)), &["before-restore-v-1"])?;
@@ -108,6 +109,7 @@ pub fn undone() -> anyhow::Result<()> {
 
 pub fn on_a_full_disk() -> anyhow::Result<()> {
     let pool = with_snapshot(1, "", 1)?;
+    pool.run(0, "gluster volume bitrot v enable && gluster volume set v features.trash on")?;
     // Release 0.3.0 made its copies without these directories.
     pool.run(
         0,
@@ -115,6 +117,8 @@ pub fn on_a_full_disk() -> anyhow::Result<()> {
     )?;
     snapshot(&pool, 0, "create tuesday v no-timestamp")?;
     write(&pool, "wednesday")?;
+    // There will be no room for an empty brick in its place.
+    pool.run(0, &format!("gluster volume add-brick v {}2", brick(0)))?;
     let fill = "mkdir -p /mnt/disk/filler; cd /mnt/disk/filler
         for size in 256M 16M 1M 64K 4K; do while fallocate -l $size $((n += 1)).$$; do :; done; done 2>/dev/null
         while mkdir $((n += 1)).$$; do :; done 2>/dev/null";
@@ -129,6 +133,7 @@ pub fn on_a_full_disk() -> anyhow::Result<()> {
     }
     pool.run(0, "rm -r /mnt/disk/filler")?;
     pool.wait_for(0, &format!("[ $(ls -d {COPIES}/*/.glusterfs/indices/entry-changes | wc -l) = 2 ]"))?;
+    pool.wait_for(0, &format!("[ $(ls -d {COPIES}/*/.trashcan | wc -l) = 2 ]"))?;
     mounted(&pool, "v", "mv d e; exec 3<e/1; rm -r e; grep -q monday <&3").map(drop)
 }
 
@@ -191,6 +196,20 @@ pub fn of_a_grown_volume() -> anyhow::Result<()> {
     expect(&pool, "v", "monday")?;
     mounted(&pool, "v", "mkdir new; touch $(seq -f new/%g 40)")?;
     pool.run(1, "ls /mnt/disk/restored-*/new | grep -q .").map(drop)
+}
+
+pub fn with_long_names() -> anyhow::Result<()> {
+    let pool = with_snapshot(1, "", 1)?;
+    let longest = "n".repeat(254);
+    let refused = pool.finish(0, &format!("gluster snapshot create n{longest} v no-timestamp"))?;
+    contains(&(refused.stdout + &refused.stderr), &["cannot exceed 254 characters"])?;
+    refuse(&pool, &format!("snapshot create {longest} v"), &["with its timestamp"])?;
+    snapshot(&pool, 0, &format!("create {longest} v no-timestamp"))?;
+    snapshot(&pool, 0, &format!("activate {longest}"))?;
+    refuse(&pool, &format!("snapshot clone {} {longest}", &longest[..200]), &["too long"])?;
+    stop(&pool)?;
+    restore(&pool, &longest)?;
+    expect(&pool, "v", "tuesday")
 }
 
 /// Btrfs has no checksums for such files, and clones them only into files that have none either.
