@@ -7,7 +7,7 @@ use gluster_api::rebalance::{TaskStatus, aggregate};
 use gluster_api::snapshot::{
     ACTIVATE_ON_CREATE, NAME_BYTES_MAX, Snapshot, SnapshotBrickStatus, SnapshotCommand, is_enabled,
 };
-use gluster_api::{Brick, Refusal, Response, Volume, VolumeState};
+use gluster_api::{Brick, Refusal, Response, Volume, VolumeState, outcome};
 use gluster_conf::findings::Component;
 use gluster_engine::pool::{BrickCondition, Change, Layout, Pool, SnapshotChange};
 use gluster_engine::store;
@@ -16,13 +16,13 @@ use uuid::Uuid;
 use super::copying::{Copying, Order};
 use super::participant::{Participant, SnapshotReply, SnapshotRequest};
 use super::{restoring, surveying};
+use crate::glusterd::holding;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peer_monitor::PeerMonitor;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 use crate::glusterd::proposer::Proposer;
 use crate::glusterd::queries::Queries;
-use crate::glusterd::servers::{Phase, Servers};
-use crate::glusterd::{brick_directories, holding};
+use crate::glusterd::servers::Servers;
 
 const DESCRIPTION_BYTES_MAX: usize = 1024;
 
@@ -172,11 +172,11 @@ impl SnapshotAdmin {
             format!("\nBrick {}: {why}.", status.brick)
         };
         let reasons: String = down.iter().map(describe).collect();
-        let text = format!("Snapshot {name} is activated, but these bricks are not running:{reasons}");
+        let missing = format!("these bricks are not running:{reasons}");
         if down.iter().any(|status| !silences.contains(&status.fault)) {
-            return Refusal::new(text);
+            return Err(outcome::partial(format!("snapshot {name} is activated"), &Refusal(missing)));
         }
-        Ok(Some(text).filter(|_| !down.is_empty()))
+        Ok(Some(format!("Snapshot {name} is activated, but {missing}")).filter(|_| !down.is_empty()))
     }
 
     fn check_origin(&self, origin: &Volume) -> Result<(), Refusal> {
@@ -283,11 +283,8 @@ impl SnapshotAdmin {
                 ..store::writable_copy(&copy)
             }))
         };
-        let empty = surveying::empty_bricks(&layout);
-        pool.check_bricks(&empty)?;
-        brick_directories::with_prepared(&self.servers, &empty, id, true, Phase::PreValidation, || {
-            self.copying.run(&order, finish)
-        })?;
+        pool.check_bricks(&surveying::empty_bricks(&layout))?;
+        self.copying.run(&order, finish)?;
         Ok(Some(restoring::describe_empty_bricks(&layout).join("\n")).filter(|remark| !remark.is_empty()))
     }
 }

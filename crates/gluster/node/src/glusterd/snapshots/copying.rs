@@ -4,19 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gluster_api::{Brick, Geometry, Refusal, Volume};
-use gluster_engine::pool::{Change, Making, SnapshotChange, UnusedBricks, check_volfile_names};
+use gluster_api::{Brick, Geometry, Refusal, Volume, outcome};
+use gluster_engine::pool::{Change, Making, NewBrick, SnapshotChange, UnusedBricks, check_volfile_names};
 use gluster_format::snapshot::{BrickReply, BrickStep, cut};
 use threads::Instant;
 use uuid::Uuid;
 
 use super::participant::{BrickPlan, CopyStep, Participant, SnapshotReply, SnapshotRequest};
 use super::restoring;
+use crate::glusterd::brick_directories;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peer_monitor::PeerMonitor;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
-use crate::glusterd::proposer::Proposer;
-use crate::glusterd::servers::Servers;
+use crate::glusterd::proposer::{Checks, Proposer};
+use crate::glusterd::servers::{Phase, Servers};
 
 /// How long writers wait if the coordinator is lost. lvcreate(8) can take seconds on a busy disk.
 const HOLD_WITH_REFLINKS: Duration = Duration::from_secs(5);
@@ -223,11 +224,8 @@ impl Copying {
         }
         let _coordination = self.participant.coordinate(id);
         let making = Some(Making { source: source.id, coordinator: self.local.id });
-        self.proposer.commit(Change::Snapshot(SnapshotChange::Begin(UnusedBricks {
-            id,
-            making,
-            bricks: bricks.clone(),
-        })))?;
+        let begin = SnapshotChange::Begin(UnusedBricks { id, making, bricks: bricks.clone() });
+        self.proposer.commit(Change::Snapshot(begin)).map_err(outcome::of_preparation)?;
         let limit = if bricks.iter().any(Brick::is_reflink_copy) { HOLD_WITH_REFLINKS } else { HOLD_ON_LVM };
         let outcome = (|| {
             job.ask(|_| SnapshotRequest::Prepare { source: source.id, id })?;
@@ -241,7 +239,12 @@ impl Copying {
                 return Refusal::new("The volume's bricks have changed meanwhile. Please try again");
             }
             job.complete(&renamed_ids)?;
-            self.proposer.commit(Change::Snapshot(finish(bricks)))
+            // The copy can take longer than a prepared directory lasts, so these come last.
+            let empty: Vec<NewBrick> = order.stand_ins.values().map(NewBrick::from).collect();
+            let checks = Checks::begin(None);
+            brick_directories::with_prepared(&self.servers, &empty, id, true, Phase::PreValidation, || {
+                self.proposer.commit_checked(Change::Snapshot(finish(bricks)), checks)
+            })
         })();
         if outcome.is_err() {
             // If these requests fail too, each server finds the copy without a coordinator, and removes it.

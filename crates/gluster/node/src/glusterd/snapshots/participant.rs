@@ -6,23 +6,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use gluster_api::snapshot::{Snapshot, SnapshotBrickStatus};
 use gluster_api::{Brick, Implementation, Refusal, Volume};
 use gluster_engine::pool::{BrickCondition, Pool, UnusedBricks};
 use gluster_format::snapshot::{BrickReply, BrickRequest, BrickStep};
-use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
-use threads::{Instant, Mutex};
+use threads::{Condvar, Instant, Mutex};
 use uuid::Uuid;
 
 use super::examination::{self, Finding};
 use super::serving::SnapshotServing;
 use super::{copies, lvm, reflinks};
-use crate::glusterd::brick_ops;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::processes::Processes;
 use crate::glusterd::watchers::Watchers;
+use crate::glusterd::{brick_ops, parallel};
 
 /// How long to wait for this server to apply a change that the coordinator has applied.
 const LAG_MAX: Duration = Duration::from_secs(5);
@@ -122,8 +121,35 @@ pub struct Participant {
     serving: Arc<SnapshotServing>,
     /// The copies that this server coordinates.
     coordinated: Mutex<HashSet<Uuid>>,
-    /// Held shared while a step may create something, so that a removal that follows misses nothing.
-    creating: RwLock<()>,
+    creations: Creations,
+}
+
+/// Counts the running steps that may create something, so that a removal that follows misses nothing.
+#[derive(Default)]
+struct Creations {
+    running: Mutex<usize>,
+    ended: Condvar,
+}
+
+/// Counts as a running step until it is dropped.
+struct Creation<'a>(&'a Creations);
+
+impl Creations {
+    fn begin(&self) -> Creation<'_> {
+        *self.running.lock() += 1;
+        Creation(self)
+    }
+
+    fn await_none(&self) {
+        drop(self.ended.wait_while(self.running.lock(), |running| *running > 0));
+    }
+}
+
+impl Drop for Creation<'_> {
+    fn drop(&mut self) {
+        *self.0.running.lock() -= 1;
+        self.0.ended.notify_all();
+    }
 }
 
 /// Tells the other servers that a copy is still being made, until it is dropped.
@@ -148,7 +174,7 @@ impl Participant {
             watchers,
             serving,
             coordinated: Mutex::default(),
-            creating: RwLock::default(),
+            creations: Creations::default(),
         }
     }
 
@@ -157,11 +183,11 @@ impl Participant {
         Coordination(self, id)
     }
 
-    pub fn handle(&self, request: SnapshotRequest) -> Result<SnapshotReply, Refusal> {
+    pub fn handle(self: &Arc<Self>, request: SnapshotRequest) -> Result<SnapshotReply, Refusal> {
         self.execute(request).map_err(|error| Refusal(format!("{error:#}")))
     }
 
-    fn execute(&self, request: SnapshotRequest) -> anyhow::Result<SnapshotReply> {
+    fn execute(self: &Arc<Self>, request: SnapshotRequest) -> anyhow::Result<SnapshotReply> {
         match request {
             SnapshotRequest::Plan { source, id } => {
                 return Ok(SnapshotReply::Plans(self.plan(&self.source(source)?, id)));
@@ -171,7 +197,7 @@ impl Participant {
                 self.watchers.pause_briefly(&volume, limit, MOUNT_PATIENCE)
             }
             SnapshotRequest::Step { source, id, steps } => {
-                return Ok(SnapshotReply::Steps(self.run_steps(&self.source(source)?, id, steps)));
+                return Ok(SnapshotReply::Steps(self.run_steps(self.source(source)?, id, steps)));
             }
             SnapshotRequest::IsCoordinating { id } => {
                 anyhow::ensure!(self.coordinated.lock().contains(&id), "no")
@@ -295,7 +321,7 @@ impl Participant {
     }
 
     fn prepare(&self, source: &Source, id: Uuid) -> anyhow::Result<()> {
-        let _creating = self.creating.read();
+        let _creation = self.creations.begin();
         for (brick, copy) in
             source.volume.bricks.iter().zip(self.copies(id)?).filter(|(it, _)| it.server == self.local.id)
         {
@@ -313,16 +339,16 @@ impl Participant {
         Ok(())
     }
 
-    fn run_steps(&self, source: &Source, id: Uuid, steps: Vec<(usize, CopyStep)>) -> Vec<BrickReply> {
-        std::thread::scope(|scope| {
-            let start = |(position, step)| scope.spawn(move || self.run_step(source, id, position, step));
-            let threads: Vec<_> = steps.into_iter().map(start).collect();
-            let outcomes = threads
-                .into_iter()
-                .map(|it| it.join().unwrap_or_else(|_| Err(anyhow!("the thread panicked"))));
-            outcomes
-                .map(|outcome| outcome.unwrap_or_else(|error| BrickReply::Failed(format!("{error:#}"))))
-                .collect()
+    fn run_steps(
+        self: &Arc<Self>,
+        source: Source,
+        id: Uuid,
+        steps: Vec<(usize, CopyStep)>,
+    ) -> Vec<BrickReply> {
+        let participant = Arc::clone(self);
+        parallel::map(steps, move |(position, step)| {
+            let outcome = participant.run_step(&source, id, position, step);
+            outcome.unwrap_or_else(|error| BrickReply::Failed(format!("{error:#}")))
         })
     }
 
@@ -343,7 +369,7 @@ impl Participant {
             CopyStep::Cut => None,
             CopyStep::Complete { renamed_ids } => Some(renamed_ids),
         };
-        let _creating = self.creating.read();
+        let _creation = self.creations.begin();
         let copy = self.copies(id)?.into_iter().nth(position).context("the volume's bricks have changed")?;
         match (&renamed_ids, &copy.logical_volume) {
             (None, None) => return send(BrickStep::Capture { target: copy.path }),
@@ -365,7 +391,7 @@ impl Participant {
 
     /// Removes this server's bricks among `unused`, which no step may use any more.
     pub(super) fn remove(&self, unused: &UnusedBricks) -> anyhow::Result<()> {
-        drop(self.creating.write());
+        self.creations.await_none();
         let pool = self.local.pool();
         let volumes = pool.volumes.iter().chain(pool.snapshots.iter().map(|snapshot| &snapshot.volume));
         let in_use: Vec<&Brick> = volumes.flat_map(|volume| self.local.bricks(volume)).collect();

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::surveying::{self, Reports};
 use crate::glusterd::brick_directories;
-use crate::glusterd::proposer::Proposer;
+use crate::glusterd::proposer::{Checks, Proposer};
 use crate::glusterd::servers::{Phase, Servers};
 
 /// Returns the account of what has changed.
@@ -51,9 +51,10 @@ pub fn restore(
     after.apply(&change)?;
     let empty = surveying::empty_bricks(&layout);
     pool.check_bricks(&empty)?;
+    let checks = Checks::begin(Some(volume));
     // Each place is on the disk of a brick that the administrator has chosen, so `force` overrides nothing new.
     brick_directories::with_prepared(servers, &empty, volume.id, true, Phase::PreValidation, || {
-        proposer.commit(change)
+        proposer.commit_checked(change, checks)
     })?;
 
     let mut lines = survey.faults();

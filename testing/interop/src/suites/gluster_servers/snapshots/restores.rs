@@ -121,7 +121,8 @@ pub fn on_a_full_disk() -> anyhow::Result<()> {
     pool.run(0, &format!("gluster volume add-brick v {}2", brick(0)))?;
     let fill = "mkdir -p /mnt/disk/filler; cd /mnt/disk/filler
         for size in 256M 16M 1M 64K 4K; do while fallocate -l $size $((n += 1)).$$; do :; done; done 2>/dev/null
-        while mkdir $((n += 1)).$$; do :; done 2>/dev/null";
+        while mkdir $((n += 1)).$$; do :; done 2>/dev/null
+        mkdir last 2>&1 | grep 'No space left'";
     for name in ["tuesday", "monday"] {
         pool.run(0, fill)?;
         snapshot(&pool, 0, &format!("activate {name}"))?;
