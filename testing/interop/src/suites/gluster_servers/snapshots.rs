@@ -22,11 +22,12 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
         one_moment("disperse 3 redundancy 1", "xfs", GlusterFs)
     }),
     scenario("snapshots-restored-and-cloned", false, |_| restore_and_clone()),
-    scenario("snapshots-restore-undone", false, |_| restores::undone()),
+    scenario("snapshots-restore-undone", true, |_| restores::undone()),
     scenario("snapshots-restore-on-a-full-disk", false, |_| restores::on_a_full_disk()),
     scenario("snapshots-restore-of-lost-bricks", false, |_| restores::of_lost_bricks()),
     scenario("snapshots-restore-after-a-lost-server", false, |_| restores::after_a_lost_server()),
     scenario("snapshots-restore-of-a-grown-volume", false, |_| restores::of_a_grown_volume()),
+    scenario("snapshots-restore-after-a-damaged-successor", false, |_| restores::after_a_damaged_successor()),
     scenario("snapshots-with-long-names", false, |_| restores::with_long_names()),
     scenario("snapshots-without-copy-on-write", false, |_| restores::without_copy_on_write()),
     scenario("snapshots-for-users", false, |_| for_users()),

@@ -199,6 +199,23 @@ pub fn of_a_grown_volume() -> anyhow::Result<()> {
     pool.run(1, "ls /mnt/disk/restored-*/new | grep -q .").map(drop)
 }
 
+pub fn after_a_damaged_successor() -> anyhow::Result<()> {
+    let pool = with_snapshot(1, "", 1)?;
+    snapshot(&pool, 0, "schedule v every 1s keep 100")?;
+    pool.wait_for(0, "[ $(gluster snapshot list | grep -c scheduled) -ge 2 ]")?;
+    stop(&pool)?;
+    // A copy that had begun before the stop may still be committed.
+    pool.wait_for(0, &format!("[ $(ls {COPIES} | wc -l) = $(gluster snapshot list | wc -l) ]"))?;
+    let before = snapshot(&pool, 0, "list")?;
+    pool.run(0, &format!("rm -r $(gluster snapshot status | grep -o '{COPIES}/.*' | tail -1)"))?;
+    snapshot(&pool, 0, "schedule v every 1s keep 1")?;
+    pool.wait_for(0, "grep 'the oldest snapshot stays' /var/log/glusterfs/glusterd.log")?;
+    ensure!(snapshot(&pool, 0, "list")? == before, "the schedule has deleted a whole snapshot");
+    snapshot(&pool, 0, "schedule v off")?;
+    restore(&pool, before.lines().nth(1).unwrap_or_default())?;
+    expect(&pool, "v", "tuesday")
+}
+
 pub fn with_long_names() -> anyhow::Result<()> {
     let pool = with_snapshot(1, "", 1)?;
     let longest = "n".repeat(254);
