@@ -8,6 +8,7 @@ use rustix::io::Errno;
 
 use crate::bitrot::DamageGuard;
 use crate::client::Call;
+use crate::foreign_writes::ForeignWrites;
 use crate::journal::Journal;
 use crate::leases::Leases;
 use crate::ops::{
@@ -41,6 +42,7 @@ pub struct Handlers {
     pub guard: Arc<DamageGuard>,
     pub captures: Arc<Captures>,
     pub journal: Arc<Journal>,
+    pub foreign_writes: Arc<ForeignWrites>,
 }
 
 impl Handlers {

@@ -63,6 +63,7 @@ impl Executor {
                 let answer =
                     arbitrated.unwrap_or_else(|| self.accounting.with_accounting(call, request, dispatch));
                 self.handlers.journal.note(call, request, &answer);
+                self.handlers.foreign_writes.note(call, request, &answer);
                 answer
             }
         };

@@ -11,11 +11,11 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use gluster_format::deferral;
 use gluster_format::fop::{Effect, Request};
 use gluster_format::journal::Record;
 use gluster_format::open_flags::O_TRUNC;
 use gluster_format::shard::FILE_SIZE;
+use gluster_format::{deferral, quota};
 use parking_lot::Mutex;
 use rustix::io::Result;
 
@@ -55,8 +55,17 @@ impl Pending {
     }
 }
 
+/// `gluster volume quota` sets and removes limits with the pid of a rebalance.
+fn changes_limit(request: &Request<'_>) -> bool {
+    [quota::LIMIT, quota::LIMIT_OBJECTS].into_iter().any(|limit| match request {
+        Request::SetXattr(r) => r.values.contains(limit),
+        Request::RemoveXattr(r) => *r.name == *limit.as_bytes() || r.xdata.contains(limit),
+        _ => false,
+    })
+}
+
 /// What a request may have changed, apart from the names in its footprint.
-fn inode_record(request: &Request<'_>) -> Option<Record> {
+fn inode_record(store: &Store, request: &Request<'_>) -> Option<Record> {
     let range = |gfid, start: u64, length: u64| Record::Data(gfid, start, start.saturating_add(length));
     Some(match request {
         Request::Write(r) => range(r.gfid, r.offset, r.size.into()),
@@ -70,6 +79,10 @@ fn inode_record(request: &Request<'_>) -> Option<Record> {
         // The file comes with its contents.
         Request::Create(r) if r.xdata.contains(deferral::KEY) => {
             range(crate::request::gfid_request(&r.xdata)?, 0, u64::MAX)
+        }
+        // The name may have existed, with another gfid than the requested one.
+        Request::Create(r) if r.flags.intersects(O_TRUNC) => {
+            range(store.resolve(&r.parent, &r.name).ok()??, 0, u64::MAX)
         }
         Request::XattrOp(r) if r.values.contains(FILE_SIZE) => Record::Attributes(r.gfid),
         Request::FXattrOp(r) if r.values.contains(FILE_SIZE) => Record::Attributes(r.gfid),
@@ -122,7 +135,8 @@ impl Journal {
 
     /// Must follow the request, so that the session that reads the record finds the change.
     pub fn note(&self, call: &Call<'_>, request: &Request<'_>, response: &Response) {
-        if !self.is_on.load(Ordering::Acquire) || call.caller.pid == REBALANCE_PID {
+        if !self.is_on.load(Ordering::Acquire) || call.caller.pid == REBALANCE_PID && !changes_limit(request)
+        {
             return;
         }
         let Some(reach) = request.footprint().filter(|reach| reach.effect == Effect::Changes) else { return };
@@ -132,7 +146,7 @@ impl Journal {
         }
         let names = reach.names().filter(|(_, name)| name.len() <= u8::MAX.into());
         // A session's own lookup can attempt a repair that fails, and would cause the next record for ever.
-        let inode = inode_record(request).filter(|_| !response.is_stale());
+        let inode = inode_record(&self.store, request).filter(|_| !response.is_stale());
         let mut pending = self.pending.lock();
         names
             .map(|(parent, name)| Record::Entry(parent, name.to_vec()))

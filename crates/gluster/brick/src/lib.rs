@@ -43,6 +43,7 @@ mod store;
 // Features.
 mod bitrot;
 mod debugging;
+mod foreign_writes;
 mod held_files;
 mod journal;
 mod leases;

@@ -28,6 +28,10 @@ pub struct Response {
 }
 
 impl Response {
+    pub fn has_failed(&self) -> bool {
+        self.reply.as_ref().is_some_and(|reply| reply.starts_with(&(-1_i32).to_be_bytes()))
+    }
+
     /// Whether the request has failed because its inode does not exist.
     pub fn is_stale(&self) -> bool {
         // Every reply begins with the result and the errno.

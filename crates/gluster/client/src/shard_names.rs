@@ -1,10 +1,8 @@
 //! The xattrs and directories of sharding, which the layers below it must recognize.
 
+pub(crate) use gluster_format::shard::BLOCK_SIZE;
 use gluster_format::shard::{self, FILE_SIZE};
 use gluster_format::{Gfid, ROOT};
-
-/// A big-endian 64-bit number that never changes.
-pub(crate) const BLOCK_SIZE: &str = "trusted.glusterfs.shard.block-size";
 
 pub(crate) const XATTRS: [&str; 2] = [BLOCK_SIZE, FILE_SIZE];
 

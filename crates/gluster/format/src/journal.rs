@@ -16,6 +16,32 @@ pub const CLOSED: &str = "closed";
 /// Ends with the format's version.
 pub const HEADER: &[u8; 8] = b"LSJRNL\0\x01";
 
+/// The xattr of a secondary's root in which a session describes itself. Bricks do not interpret it. With this prefix,
+/// applications cannot set it, and no heal copies it to a subvolume that has lost it.
+pub const STAMP_XATTR: &str = "trusted.glusterfs.lockstep-geo-stamp";
+
+/// The xattr of a brick's root with its latest [`ForeignWrite`]. It is never listed, so heals leave it alone. A brick that
+/// records foreign writes and has seen none answers with a NUL.
+pub const FOREIGN_WRITE_XATTR: &str = "trusted.glusterfs.lockstep-geo-foreign-write";
+
+/// The first change that an application has made to a secondary's brick while its root had this stamp.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct ForeignWrite {
+    pub time_s: u64,
+    pub stamp: Vec<u8>,
+}
+
+impl ForeignWrite {
+    pub fn encode(&self) -> Vec<u8> {
+        [&self.time_s.to_be_bytes()[..], &self.stamp].concat()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (time, stamp) = bytes.split_first_chunk()?;
+        Some(Self { time_s: u64::from_be_bytes(*time), stamp: stamp.to_vec() })
+    }
+}
+
 /// The file name of a segment.
 pub fn segment_name(number: u64) -> String {
     format!("{number:016x}")

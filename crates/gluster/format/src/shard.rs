@@ -9,6 +9,9 @@ pub const DIRECTORY: Gfid = uuid!("be318638-e8a0-4c6d-977d-7a937aa84806").into_b
 /// The gfid of `/.shard/.remove_me`.
 pub const MARKER_DIRECTORY: Gfid = uuid!("77dd5a45-dbf5-4592-b31b-b440382302e9").into_bytes();
 
+/// The xattr of a base file with the size of its blocks, as a big-endian 64-bit number.
+pub const BLOCK_SIZE: &str = "trusted.glusterfs.shard.block-size";
+
 /// The xattr of a base file with four big-endian 64-bit counters. The first is the size of the whole file, and the
 /// third the number of its allocated 512-byte blocks.
 pub const FILE_SIZE: &str = "trusted.glusterfs.shard.file-size";

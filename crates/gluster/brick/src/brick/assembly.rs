@@ -10,6 +10,7 @@ use crate::debugging::Debugging;
 use crate::disk::{Fd, Local};
 use crate::dispatch::Handlers;
 use crate::executor::Executor;
+use crate::foreign_writes::ForeignWrites;
 use crate::held_files::HeldFiles;
 use crate::index::Index;
 use crate::journal::Journal;
@@ -70,6 +71,7 @@ impl Brick {
         let space = Arc::new(Space::new(&store, &policy));
         let (barrier, captures) = (Arc::new(Barrier::default()), Arc::new(Captures::new(&store)));
         let journal = Arc::new(Journal::new(&store, &index));
+        let foreign_writes = Arc::new(ForeignWrites::new(&store));
         let trash = Arc::new(Trash::new(&store, &policy, &captures));
         let retention = Arc::new(Retention::new(&store, &policy));
         let removed_directories = Arc::new(RemovedDirectories::new(&store));
@@ -115,7 +117,7 @@ impl Brick {
             entries: EntryOps::new(&store, &policy, &index, &caches, &trash, &removed_directories),
             data: DataOps::new(&store, &policy, &caches, &space, &leases, reads),
             setattr: SetAttrOps::new(&store, &policy, &caches, &retention, &filler),
-            xattrs: XattrOps::new(&store, &policy, &index, &caches, &quota_xattrs, &filler),
+            xattrs: XattrOps::new(&store, &policy, &index, &caches, &quota_xattrs, &filler, &foreign_writes),
             counters: CounterOps::new(&store, &policy, &index, &caches),
             create,
             directories,
@@ -128,6 +130,7 @@ impl Brick {
             guard: Arc::clone(guard),
             captures: Arc::clone(&captures),
             journal: Arc::clone(&journal),
+            foreign_writes,
         };
 
         let executor =

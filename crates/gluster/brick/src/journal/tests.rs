@@ -1,9 +1,11 @@
-use gluster_format::ROOT;
-use gluster_format::fop::{Request, Write};
+use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Create, Request, SetXattr, Write};
 use gluster_format::journal::{DIRECTORY, HEADER, Record, segment_name};
+use gluster_format::open_flags::{O_CREAT, O_RDWR, O_TRUNC};
+use gluster_format::{ROOT, quota};
 
 use crate::Policy;
-use crate::test_brick::{File, TestBrick};
+use crate::test_brick::{File, TestBrick, gfid_xdata};
 
 fn policy() -> Policy {
     Policy { keeps_journal: true, ..Policy::default() }
@@ -29,6 +31,20 @@ fn adjacent_writes_share_a_record_and_a_rebalance_has_none() {
         records(&brick, 0),
         [Record::Entry(ROOT, b"file".to_vec()), Record::Data(gfid, 0, 12), Record::Data(gfid, 100, 104)]
     );
+}
+
+#[test]
+fn a_create_that_truncates_and_a_new_limit_have_records() {
+    let Some(brick) = TestBrick::new("a_create_that_truncates_has_a_record", policy()) else { return };
+    let file = brick.create("file");
+    let flags = O_CREAT | O_RDWR | O_TRUNC;
+    let xdata = gfid_xdata(&[7; 16]);
+    let create = Create { parent: ROOT, flags, mode: 0o644, umask: 0, name: b"file"[..].into(), xdata };
+    brick.call(&Request::Create(create)).unwrap();
+    brick.caller.set((-3, b""));
+    let values = Dict::from_iter([(quota::LIMIT.as_bytes(), Value::Binary(vec![0; 16].into()))]);
+    brick.call(&Request::SetXattr(SetXattr { gfid: ROOT, values, ..SetXattr::default() })).unwrap();
+    assert_eq!(records(&brick, 0)[1..], [Record::Data(file.gfid, 0, u64::MAX), Record::Attributes(ROOT)]);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
+use gluster_format::journal::FOREIGN_WRITE_XATTR;
 use gluster_format::{Gfid, bitrot, brick, quota};
 use rustix::fs::{FileType, Mode, OFlags, Stat};
 
@@ -75,7 +76,9 @@ impl XdataFiller {
         }
         migration::clear_write_protection(object, request_xdata);
         let mut names = object.xattr_names().unwrap_or_default();
-        names.retain(|name| !is_bookkeeping(name) && !name.starts_with(bitrot::PREFIX));
+        names.retain(|name| {
+            !is_bookkeeping(name) && !name.starts_with(bitrot::PREFIX) && name != FOREIGN_WRITE_XATTR
+        });
         for (key, argument) in &request_xdata.pairs {
             match &**key {
                 key if HANDLED_ELSEWHERE.contains(&key) => {}

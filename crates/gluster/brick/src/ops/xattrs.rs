@@ -5,6 +5,7 @@ use std::sync::Arc;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{FGetXattr, FRemoveXattr, FSetXattr, GetXattr, RemoveXattr, SetXattr, Values};
 use gluster_format::iatt::{Iatt, Times};
+use gluster_format::journal::FOREIGN_WRITE_XATTR;
 use gluster_format::{Gfid, bitrot, brick, quota};
 use rustix::fs::{OFlags, XattrFlags};
 use rustix::io::{Errno, Result};
@@ -14,6 +15,7 @@ use crate::attributes::TimeScope;
 use crate::client::Call;
 use crate::credentials::CredentialsGuard;
 use crate::disk::EMPTY_PATH;
+use crate::foreign_writes::ForeignWrites;
 use crate::index::Index;
 use crate::object::Object;
 use crate::outcome::{Outcome, Success};
@@ -52,6 +54,7 @@ pub struct XattrOps {
     caches: Arc<ClientCaches>,
     quota_xattrs: Arc<QuotaXattrs>,
     filler: Arc<XdataFiller>,
+    foreign_writes: Arc<ForeignWrites>,
 }
 
 impl XattrOps {
@@ -62,6 +65,7 @@ impl XattrOps {
         caches: &Arc<ClientCaches>,
         quota_xattrs: &Arc<QuotaXattrs>,
         filler: &Arc<XdataFiller>,
+        foreign_writes: &Arc<ForeignWrites>,
     ) -> Self {
         Self {
             store: Arc::clone(store),
@@ -70,6 +74,7 @@ impl XattrOps {
             caches: Arc::clone(caches),
             quota_xattrs: Arc::clone(quota_xattrs),
             filler: Arc::clone(filler),
+            foreign_writes: Arc::clone(foreign_writes),
         }
     }
 
@@ -306,6 +311,9 @@ impl XattrOps {
         {
             return Ok(Value::Binary(self.store.tree().with_short_id(id)?.into_flattened().into()));
         }
+        if name == FOREIGN_WRITE_XATTR.as_bytes() {
+            return Ok(Value::Binary(self.foreign_writes.xattr()?.into()));
+        }
         if name == NODE_UUID {
             return self.store.config().server.map(|id| Value::text(id.to_string())).ok_or(Errno::NODATA);
         }
@@ -332,11 +340,12 @@ impl XattrOps {
     }
 }
 
-/// Whether an xattr is hidden from the caller. Identity xattrs and signatures always are, and `mdata` is visible only to
+/// Whether an xattr is hidden from the caller. Identity xattrs, signatures and foreign writes always are, and `mdata` is visible only to
 /// internal clients (negative pid).
 fn is_private(call: &Call<'_>, name: &str) -> bool {
     brick::is_identity(name)
         || name.starts_with(bitrot::PREFIX)
+        || name == FOREIGN_WRITE_XATTR
         || (call.caller.pid >= 0 && name == brick::MDATA)
 }
 
