@@ -41,7 +41,7 @@ use crate::{health, landfill};
 pub use scrubbing::BitrotCounts;
 pub use status::InodeCounts;
 
-/// This bit is set in the id of a placeholder client, which holds a disconnected mount's locks and files
+/// This bit is set in the id of a placeholder client, which holds a disconnected mount's locks
 /// until they are reclaimed. No connection's id has it.
 const PLACEHOLDER_BIT: u64 = 1 << 63;
 
@@ -72,6 +72,7 @@ impl Drop for Brick {
     fn drop(&mut self) {
         self.settle_quota();
         self.close_journal();
+        self.store.open_inodes().leave_parked_links();
     }
 }
 
@@ -132,9 +133,10 @@ impl Brick {
         self.journal.close();
     }
 
-    /// Advances the lease clock by [`TICK`](crate::TICK). Returns the upcalls to send, and the clients to disconnect because an
+    /// Advances the clock of leases and reservations by [`TICK`](crate::TICK). Returns the upcalls to send, and the clients to disconnect because an
     /// administrator has cleared their write delegations.
     pub fn tick(&self) -> (Vec<Upcall>, Vec<ClientId>) {
+        self.store.reservations().age(crate::TICK, self.store.open_inodes());
         self.leases.tick()
     }
 
@@ -195,15 +197,20 @@ impl Brick {
         self.locks.identify(client.id, mount);
     }
 
-    /// Moves a disconnected client's reclaimable locks and files to a placeholder client, which holds them
-    /// until [`Brick::release_client`]. Returns `None` if there is nothing to reclaim.
+    /// Keeps the files that a disconnected mount had open for `grace`, in case they are removed before it returns. They
+    /// count as closed. Call this before [`Brick::release_client`].
+    pub fn reserve_open_files(&self, client: &Client, grace: Duration) {
+        if self.locks.is_mount(client.id) {
+            self.store.reservations().add(client.fd_table.files(), grace, self.store.open_inodes());
+        }
+    }
+
+    /// Moves a disconnected mount's POSIX locks to a placeholder client, which holds them until
+    /// [`Brick::release_client`]. Returns `None` if there is nothing to reclaim.
     pub fn keep_for_reclaim(&self, client: &Client) -> Option<Client> {
         let placeholder = Client::new(ClientId(client.id.0 | PLACEHOLDER_BIT));
         let locks = self.locks.transfer_posix_locks(client.id, placeholder.id)?;
-        let files = client.fd_table.transfer(&placeholder.fd_table, |file| {
-            !file.is_directory && self.store.tree().object(&file.gfid).is_err()
-        });
-        (locks + files > 0).then_some(placeholder)
+        (locks > 0).then_some(placeholder)
     }
 
     /// Closes the files of a disconnected client and releases its locks and leases. Returns the replies for

@@ -1,7 +1,7 @@
 //! Open files: a descriptor table per client, and a brick-wide index by gfid.
 //!
 //! Invariants, checked under debug assertions:
-//! - A file is in the index exactly once while it is in a client's table.
+//! - A file is in the index exactly once while it is in a client's table, or in a reservation's.
 //! - An inode has an entry, or a link in `.glusterfs/unlink`, only while it is open.
 
 use std::collections::HashMap;
@@ -28,6 +28,8 @@ pub struct OpenFile {
     /// Serializes the READDIR calls on this open directory, because each moves the descriptor's position.
     pub listing: Mutex<()>,
     opener: Opener,
+    /// No client has this descriptor. It only keeps the file from being freed, and is not counted.
+    is_reserved: bool,
 }
 
 /// The process that opened a file on its client, and the flags of open(2).
@@ -39,7 +41,15 @@ pub struct Opener {
 
 impl OpenFile {
     pub const fn new(gfid: Gfid, fd: Fd, is_directory: bool, opener: Opener) -> Self {
-        Self { gfid, fd, is_directory, listing: Mutex::new(()), opener }
+        Self { gfid, fd, is_directory, listing: Mutex::new(()), opener, is_reserved: false }
+    }
+
+    pub fn reserved(gfid: Gfid, fd: Fd) -> Self {
+        Self { is_reserved: true, ..Self::new(gfid, fd, false, Opener::default()) }
+    }
+
+    const fn is_clients_file(&self) -> bool {
+        !self.is_directory && !self.is_reserved
     }
 
     pub const fn opener(&self) -> Opener {
@@ -93,6 +103,10 @@ impl Default for OpenFileCount {
     }
 }
 
+fn count_of_clients(files: &[Arc<OpenFile>]) -> usize {
+    files.iter().filter(|file| !file.is_reserved).count()
+}
+
 impl OpenInodes {
     fn state(&self) -> MutexGuard<'_, OpenInodesState> {
         self.0.lock()
@@ -101,7 +115,7 @@ impl OpenInodes {
     fn add(&self, file: &Arc<OpenFile>) {
         let mut all = self.state();
         all.by_gfid.entry(file.gfid).or_default().push(Arc::clone(file));
-        if !file.is_directory {
+        if file.is_clients_file() {
             all.files.current += 1;
             if all.files.current > all.files.peak {
                 (all.files.peak, all.files.peak_at) = (all.files.current, SystemTime::now());
@@ -113,7 +127,7 @@ impl OpenInodes {
     fn remove(&self, file: &Arc<OpenFile>) {
         let mut all = self.state();
         all.check(file, true);
-        all.files.current -= u64::from(!file.is_directory);
+        all.files.current -= u64::from(file.is_clients_file());
         if let Some(files) = all.by_gfid.get_mut(&file.gfid) {
             files.retain(|other| !Arc::ptr_eq(other, file));
             if files.is_empty() {
@@ -126,7 +140,7 @@ impl OpenInodes {
 
     /// The number of open descriptors on an inode, across all clients.
     pub fn count(&self, gfid: &Gfid) -> usize {
-        self.state().by_gfid.get(gfid).map_or(0, Vec::len)
+        self.state().by_gfid.get(gfid).map_or(0, |files| count_of_clients(files))
     }
 
     /// Whether a client has the file open for writing.
@@ -138,13 +152,14 @@ impl OpenInodes {
     /// Each open inode with its number of descriptors, ordered by gfid.
     pub fn counts(&self) -> Vec<(Gfid, usize)> {
         let mut counts: Vec<(Gfid, usize)> =
-            self.state().by_gfid.iter().map(|(gfid, files)| (*gfid, files.len())).collect();
+            self.state().by_gfid.iter().map(|(gfid, files)| (*gfid, count_of_clients(files))).collect();
+        counts.retain(|(_, count)| *count > 0);
         counts.sort_unstable();
         counts
     }
 
     pub fn inode_count(&self) -> usize {
-        self.state().by_gfid.len()
+        self.state().by_gfid.values().filter(|files| count_of_clients(files) > 0).count()
     }
 
     pub fn file_count(&self) -> OpenFileCount {
@@ -163,6 +178,11 @@ impl OpenInodes {
         if all.by_gfid.contains_key(&gfid) {
             all.parked.insert(gfid, parked);
         }
+    }
+
+    /// Leaves all links in `.glusterfs/unlink` to the brick's next start.
+    pub fn leave_parked_links(&self) {
+        self.state().parked.drain().for_each(|(_, link)| link.leave());
     }
 
     /// Removes the link in `.glusterfs/unlink` after the inode has got a name again.
@@ -273,13 +293,11 @@ impl FdTable {
         Ok(file)
     }
 
-    /// Transfers the selected files to another client's table and returns their number.
-    pub fn transfer(&self, to: &Self, is_selected: impl Fn(&OpenFile) -> bool) -> usize {
-        let moved: Vec<_> =
-            self.all().iter_mut().filter_map(|file| file.take_if(|file| is_selected(file))).collect();
-        let count = moved.len();
-        to.all().extend(moved.into_iter().map(Some));
-        count
+    /// The open files, without directories.
+    pub fn files(&self) -> Vec<(Gfid, Fd)> {
+        let all = self.all();
+        let files = all.iter().flatten().filter(|file| !file.is_directory);
+        files.map(|file| (file.gfid, Arc::clone(&file.fd))).collect()
     }
 
     /// Removes all files of a disconnected client and returns them.

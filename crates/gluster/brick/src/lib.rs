@@ -29,6 +29,7 @@ mod payload;
 mod policy;
 mod prelude;
 mod request;
+mod reservations;
 mod response;
 mod striped_locks;
 mod subdirectory;

@@ -23,6 +23,7 @@ use crate::fd_table::OpenInodes;
 use crate::handle::{self, Directory, HandleTree, LINKS_OF_ONE_NAME, link_count};
 use crate::object::Object;
 use crate::policy::CurrentPolicy;
+use crate::reservations::Reservations;
 use crate::striped_locks::StripedLocks;
 
 pub use names::is_new_link;
@@ -37,6 +38,7 @@ pub struct Store {
     inode_locks: StripedLocks,
     replacement_locks: StripedLocks,
     open_inodes: OpenInodes,
+    reservations: Reservations,
     /// The disk was too full for some of the directories in `.glusterfs`.
     lacks_directories: AtomicBool,
 }
@@ -52,6 +54,10 @@ impl Store {
 
     pub const fn open_inodes(&self) -> &OpenInodes {
         &self.open_inodes
+    }
+
+    pub const fn reservations(&self) -> &Reservations {
+        &self.reservations
     }
 
     /// Serializes read-modify-write sequences on an inode's xattrs.

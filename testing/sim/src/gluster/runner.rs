@@ -9,6 +9,7 @@ use futures_util::future::{LocalBoxFuture, Shared};
 use futures_util::task::LocalSpawnExt;
 use gluster_client::{BrickPosition, Errno, Graph, HOLD_PERIOD, RebalancePlan, RebalanceProgress, Spawner};
 use gluster_format::ping_timeout::{self, RESUME_MARGIN};
+use gluster_format::write_delegation::GRACE_MIN;
 
 use super::mount::Mount;
 use super::shape::{Phase, Shape};
@@ -115,7 +116,7 @@ impl Runner {
 
     /// Checks that the bricks free every removed file, now that no application has one open.
     fn await_freed_files(&mut self) {
-        let until = self.world.lock().now + 2 * HOLD_PERIOD.as_nanos() as u64;
+        let until = self.world.lock().now + GRACE_MIN.max(2 * HOLD_PERIOD).as_nanos() as u64;
         for brick in 0..self.shape.servers() {
             while self.world.lock().servers[brick].brick.is_some() {
                 let kept = self.world.lock().unlinked_files(brick);

@@ -18,6 +18,7 @@ use gluster_format::fop::Request;
 use gluster_format::lease::{Compound, REVISION};
 use gluster_format::program::Fop;
 use gluster_format::rpc::Caller;
+use gluster_format::write_delegation::GRACE_MIN;
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_geo::Cursor;
 use parking_lot::{Mutex, MutexGuard};
@@ -536,6 +537,9 @@ impl World {
         (links.to[brick], links.epoch) = (Some(number), links.epoch + 1);
         let peer = Client::new(ClientId(number as u64));
         peer.set_knows_damage();
+        if let Some(served) = self.servers[brick].brick.as_ref().filter(|_| client < self.shape.mounts) {
+            served.identify(&peer, self.write_buffers.mount_id(client));
+        }
         let session =
             self.shape.has_leases(client, brick).then(|| self.start_session((client, brick), &peer, wanted));
         self.connections.push(Connection {
@@ -571,6 +575,7 @@ impl World {
     pub fn end_at_brick(&mut self, connection: usize) {
         let Connection { brick, peer, .. } = &mut self.connections[connection];
         if let (Some(peer), Some(served)) = (peer.take(), &self.servers[*brick].brick) {
+            served.reserve_open_files(&peer, GRACE_MIN);
             self.grant(served.release_client(&peer));
         }
     }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use gluster_format::write_delegation::GRACE_MIN;
 use gluster_format::{Gfid, ROOT, brick};
 use rustix::fs::{Mode, XattrFlags};
 use rustix::io::Errno;
@@ -15,6 +16,7 @@ use crate::fd_table::OpenInodes;
 use crate::handle::HandleTree;
 use crate::object::Object;
 use crate::policy::CurrentPolicy;
+use crate::reservations::Reservations;
 use crate::striped_locks::StripedLocks;
 
 /// The directories that GlusterFS keeps in a brick's root, with their modes.
@@ -88,9 +90,17 @@ impl Store {
             Err(Errno::NOSPC | Errno::DQUOT) => true,
             Err(error) => return Err(system("cannot create the .glusterfs directories")(error)),
         };
+        let (open_inodes, reservations) = (OpenInodes::default(), Reservations::default());
         if !lacks_directories || tree.root.fd.stat(crate::parked::UNLINK_DIRECTORY.as_bytes()).is_ok() {
             tree.finish_moves().map_err(system("cannot complete interrupted directory renames"))?;
-            crate::parked::clear(&tree.root.fd).map_err(system("cannot empty .glusterfs/unlink"))?;
+            let kept =
+                crate::parked::recover(&tree.root.fd).map_err(system("cannot empty .glusterfs/unlink"))?;
+            reservations.add(
+                kept.iter().map(|(gfid, fd, _)| (*gfid, Arc::clone(fd))),
+                GRACE_MIN,
+                &open_inodes,
+            );
+            kept.into_iter().for_each(|(gfid, _, link)| open_inodes.park(gfid, link));
         }
         let handle = brick::handle(&ROOT);
         for length in [brick::INTERNAL_DIR.len() + 3, brick::INTERNAL_DIR.len() + 6] {
@@ -109,7 +119,8 @@ impl Store {
             tree,
             inode_locks: StripedLocks::default(),
             replacement_locks: StripedLocks::default(),
-            open_inodes: OpenInodes::default(),
+            open_inodes,
+            reservations,
             lacks_directories: lacks_directories.into(),
         })
     }

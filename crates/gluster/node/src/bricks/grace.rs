@@ -1,4 +1,4 @@
-//! The grace period in which a disconnected mount can reclaim its locks and unlinked open files (docs/dev/gluster-mount.md).
+//! The grace period in which a disconnected mount can reclaim its locks and open files (docs/dev/gluster-mount.md).
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -16,7 +16,7 @@ use super::{BrickService, Session};
 /// How long a restarted mount waits for the brick to finish the calls of its dead predecessor.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The limit on disconnected clients whose locks and unlinked open files are kept at the same time for them
+/// The limit on disconnected clients whose locks are kept at the same time for them
 /// to reclaim. Each needs a thread. Further clients get no such grace period.
 const PERIODS_MAX: usize = 256;
 static PERIODS: AtomicUsize = AtomicUsize::new(0);
@@ -70,11 +70,12 @@ impl BrickService {
         reclaimed
     }
 
-    /// Keeps a disconnected client's locks and unlinked open files for a grace period, so that it can reclaim
+    /// Keeps a disconnected client's locks and open files for a grace period, so that it can reclaim
     /// them after reconnecting. Call this before `Brick::release_client`.
     pub(super) fn begin_grace(&self, brick: &Arc<Brick>, connection: &Connection<Session>) {
         let Session { client, ping_timeout, .. } = connection.session();
         let grace = ping_timeout.grace(connection.has_timed_out());
+        brick.reserve_open_files(client, grace);
         if PERIODS.load(Relaxed) >= PERIODS_MAX {
             return;
         }
