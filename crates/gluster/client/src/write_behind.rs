@@ -127,7 +127,7 @@ impl WriteBehind {
         }
         handle.writer.check_write()?;
         // With `O_DIRECT` a brick would refuse the unaligned writes that are merged into this one.
-        if !self.is_enabled || handle.flags.intersects(O_DSYNC | O_DIRECT) || handle.has_lost_locks() {
+        if !self.is_enabled || handle.flags.intersects(O_DSYNC | O_DIRECT) || handle.failure().is_some() {
             return Ok(None);
         }
         handle.writer.set_pid(Some(caller.pid));

@@ -10,9 +10,10 @@ use super::FileSystem;
 use crate::{Buffer, Handle, Inode, Result, WriteFailure};
 
 impl FileSystem {
-    /// Flushes all buffered changes and buffers no more, before a graph switch, an upgrade or an unmount.
+    /// Flushes all buffered changes, buffers no more and ends all holds, before a graph switch, an upgrade or an unmount.
     pub async fn stop_buffering(&self) {
         self.gate.stop().await;
+        self.holds.release_all().await;
     }
 
     pub fn resume_buffering(&self) {
@@ -33,7 +34,6 @@ impl FileSystem {
     /// nothing open or locked on only some bricks. [`Self::resume_buffering`] and [`Self::resume_deletions`] end that.
     pub async fn quiesce(&self) {
         self.stop_buffering().await;
-        self.holds.release_all().await;
         if let Some(sharding) = &self.sharding {
             sharding.pause_deleter().await;
         }

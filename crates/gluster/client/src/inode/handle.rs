@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::write_failure::WriterState;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Inode;
-use crate::scope;
+use crate::{Errno, scope};
 
 /// The bricks' descriptors for an open file, by replica index. `ANONYMOUS_FD` marks a brick where it is not
 /// open.
@@ -93,8 +93,9 @@ struct HandleState {
     connected: ConnectionSnapshot,
     /// The POSIX locks held through this file. Ranges of one owner never overlap.
     locks: Vec<LockRange<'static>>,
-    /// A lock could not be reacquired after a brick was disconnected.
-    has_lost_locks: bool,
+    /// The error of all further I/O: EBADFD if a lock could not be reacquired after a brick was disconnected, and
+    /// ESTALE if the volume has been restored.
+    failure: Option<Errno>,
     is_closed: bool,
     /// The number of operations for which a brick has lacked a descriptor.
     degraded_uses: u32,
@@ -120,7 +121,7 @@ impl Handle {
             fds: fds.bound_to(&connected),
             connected,
             locks: Vec::new(),
-            has_lost_locks: false,
+            failure: None,
             is_closed: false,
             degraded_uses: 0,
             withheld_flags: OpenFlags::NONE,
@@ -136,7 +137,7 @@ impl Handle {
     pub(crate) fn moved(&self, inode: Arc<Inode>, fds: Fds, connected: ConnectionSnapshot) -> Arc<Self> {
         let handle = Self::new(inode, self.flags, fds, connected);
         let old = self.opened();
-        (handle.opened().locks, handle.opened().has_lost_locks) = (old.locks.clone(), old.has_lost_locks);
+        (handle.opened().locks, handle.opened().failure) = (old.locks.clone(), old.failure);
         handle.withhold_flags(old.withheld_flags);
         drop(old);
         handle.writer.adopt(&self.writer);
@@ -260,10 +261,16 @@ impl Handle {
     }
 
     pub(crate) fn lose_locks(&self) {
-        self.opened().has_lost_locks = true;
+        self.opened().failure = Some(Errno::BADFD);
     }
 
-    pub(crate) fn has_lost_locks(&self) -> bool {
-        self.opened().has_lost_locks
+    pub(crate) fn make_stale(&self) {
+        let mut opened = self.opened();
+        opened.failure = Some(Errno::STALE);
+        opened.locks.clear();
+    }
+
+    pub(crate) fn failure(&self) -> Option<Errno> {
+        self.opened().failure
     }
 }

@@ -24,6 +24,9 @@ impl GraphSwitch<'_> {
     }
 
     pub async fn adopt_open(self, before: &Volume, old: &Handle) -> Result<Arc<Handle>> {
+        if (0..before.subvolumes.len()).all(|at| self.successor(before, at).is_none()) {
+            return Ok(self.stale_handle(old));
+        }
         let fds = old.fds();
         // The inode's subvolume may differ from that of the descriptors. The file is then reopened there.
         let inode = self.adopt(before, &old.inode);
@@ -37,6 +40,17 @@ impl GraphSwitch<'_> {
             self.volume.descriptors().reopen_handle(&handle, occasion).await;
         }
         Ok(handle)
+    }
+
+    /// Replaces an open file of a volume that has none of its former bricks, which means that a snapshot has been
+    /// restored. The file of that gfid is an earlier version, into which the application must not go on writing.
+    fn stale_handle(self, old: &Handle) -> Arc<Handle> {
+        // The inode's next use finds its subvolume.
+        let inode = self.volume.inodes.get_or_insert(old.inode.gfid, old.inode.kind, 0);
+        let handle =
+            old.moved(inode, self.volume.anonymous_fds(0), self.subvolumes[0].snapshot_connections());
+        handle.make_stale();
+        handle
     }
 
     /// `staying` are the transport numbers of the subvolume's bricks after the change. The others have been stopped on

@@ -38,19 +38,19 @@ impl Descriptors<'_> {
 
     /// The current descriptors of an open file. Reopens it first if a brick has reconnected or the file has
     /// migrated.
-    /// Fails with EBADFD if a POSIX lock held through the handle has been lost.
+    /// Fails with EBADFD if a POSIX lock held through the handle has been lost, and with ESTALE after a restore.
     pub(super) async fn current_fds(self, handle: &Handle) -> Result<Fds> {
         let is_outdated = handle.connected().epoch != self.volume.transport.epoch();
         if is_outdated || handle.fds().subvolume != handle.inode.subvolume() || handle.is_reopen_due() {
             Box::pin(self.reopen_handle(handle, Occasion::Recovery)).await;
         }
-        if handle.has_lost_locks() { Err(Errno::BADFD) } else { Ok(handle.fds()) }
+        handle.failure().map_or_else(|| Ok(handle.fds()), Err)
     }
 
     /// Takes a file's POSIX locks again if a brick has reconnected, for I/O that does not use its descriptors.
     /// Fails with EBADFD if one has been lost.
     pub(crate) async fn check_locks(self, handle: &Handle) -> Result<()> {
-        if handle.locks().is_empty() && !handle.has_lost_locks() {
+        if handle.locks().is_empty() && handle.failure().is_none() {
             return Ok(());
         }
         let fds = self.current_fds(handle).await?;
