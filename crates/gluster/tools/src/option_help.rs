@@ -126,7 +126,6 @@ const HELP: &[(&str, &str)] = &[
         "Let all locks (`forced`) or marked locks (`optimal`) govern reads and writes",
     ),
     ("network.ping-timeout", "How long a brick may be silent before a client disconnects"),
-    ("performance.open-behind", "Open files for reading without a call to the bricks"),
     ("performance.quick-read", "Prefetch small files for a program that reads a whole directory"),
     ("performance.write-behind", "Buffer the writes to a file that no other client uses"),
     ("performance.write-behind-pass-through", "With `on`, the same as `performance.write-behind off`"),

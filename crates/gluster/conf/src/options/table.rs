@@ -189,7 +189,7 @@ pub const TABLE: &[VolumeOption] = &[
     row("performance.read-ahead", "performance/read-ahead", "!perf", Volfile("off"), Boolean, Clients(1), class::CACHES),
     row("performance.readdir-ahead", "performance/readdir-ahead", "!perf", Volfile("off"), Boolean, Clients(3), class::CACHES),
     row("performance.io-cache", "performance/io-cache", "!perf", Volfile("off"), Boolean, Clients(1), class::CACHES),
-    row("performance.open-behind", "performance/open-behind", "!perf", Volfile("on"), Boolean, Clients(2), Implemented),
+    row("performance.open-behind", "performance/open-behind", "!perf", Volfile("on"), Boolean, Clients(2), class::CACHES),
     row("performance.quick-read", "performance/quick-read", "!perf", Volfile("on"), Boolean, Clients(1), Implemented),
     row("performance.nl-cache", "performance/nl-cache", "!perf", Volfile("off"), Boolean, Clients(31100), class::CACHES),
     row("performance.stat-prefetch", "performance/md-cache", "!perf", Volfile("on"), Boolean, Clients(1), class::CACHES),

@@ -44,7 +44,13 @@ impl SecondAttempts {
     pub fn observe(&self, request: &Request<'_>, outcome: &Outcome) {
         match (request.operation, outcome) {
             (_, Err(Errno::STALE)) => self.begin(request.pid),
-            (Operation::Open(_), Ok(_)) => self.end(request.pid),
+            (Operation::Lookup(_), Err(Errno::NOENT))
+            | (
+                Operation::Open(_) | Operation::Create(..) | Operation::Unlink(_) | Operation::Rename { .. },
+                Ok(_),
+            ) => {
+                self.end(request.pid);
+            }
             _ => {}
         }
     }
