@@ -20,6 +20,7 @@ mod gfs2_exclusion;
 mod gluster;
 mod gluster_hung_disk;
 mod gluster_network;
+mod gluster_open_files;
 mod gluster_pool;
 mod gluster_replicas;
 mod hygiene;

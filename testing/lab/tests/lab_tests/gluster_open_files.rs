@@ -1,0 +1,123 @@
+//! A name that always exists always opens, and an open file stays usable after any mount has removed or replaced it.
+
+use std::time::Duration;
+
+use testing_lab::{TestLab, can_run};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+const GLUSTER: &str = "gluster --mode=script";
+
+/// Boots a server with the running volume `v`, whose bricks are in /bricks.
+fn serve(test: &str, layout: &str, settings: &[&str]) -> TestLab {
+    let lab = TestLab::new(test);
+    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    lab.boot("a", &["net"]);
+    lab.nova(&["volume-create", "--display-name", "a", "1"]);
+    lab.nova(&["volume-attach", "a", "a", "/dev/xvdb"]);
+    lab.inside("a", "printf '127.0.0.1 localhost\\n10.1.0.2 a\\n' > /etc/hosts");
+    lab.inside(
+        "a",
+        "mkfs.xfs -q /dev/xvdb && mkdir /bricks /one /two && mount /dev/xvdb /bricks && glusterd",
+    );
+    lab.inside("a", &format!("{GLUSTER} volume create v {layout} force"));
+    for setting in settings {
+        lab.inside("a", &format!("{GLUSTER} volume set v {setting}"));
+    }
+    lab.inside("a", &format!("{GLUSTER} volume start v"));
+    for (name, text) in [
+        ("replace", include_str!("gluster_open_files/replace.py")),
+        ("removed", include_str!("gluster_open_files/removed.py")),
+    ] {
+        lab.inside("a", &format!("cat > /root/{name}.py <<'END'\n{text}END"));
+    }
+    lab
+}
+
+/// Mounts the volume on /one and /two. The second mount is in a PID namespace of its own, as in a volume plug-in, and
+/// so cannot tell its callers apart.
+fn mount_twice(lab: &TestLab, options: &str) {
+    let mount = format!("mount -t glusterfs -o {options} a:/v");
+    lab.inside("a", &format!("{mount} /one"));
+    lab.inside("a", &format!("(setsid unshare -pf sh -c '{mount} /two && sleep 600' >/root/two.log 2>&1 &)"));
+    lab.wait_until(TIMEOUT, "a", "mountpoint -q /two");
+}
+
+fn await_freed(lab: &TestLab) {
+    lab.wait_until(TIMEOUT, "a", "test -z \"$(find /bricks -type f -size +64k)\"");
+    lab.wait_until(TIMEOUT, "a", "test -z \"$(find /bricks/*/.glusterfs/unlink -type f)\"");
+}
+
+fn check(test: &str, layout: &str, settings: &[&str], options: &str) {
+    let lab = serve(test, layout, settings);
+    mount_twice(&lab, options);
+    lab.inside(
+        "a",
+        "timeout 60 python3 /root/removed.py /one /one && timeout 60 python3 /root/removed.py /one /two",
+    );
+    lab.inside("a", "timeout 60 python3 /root/replace.py 4 /one /two");
+    await_freed(&lab);
+}
+
+#[test]
+fn on_a_distributed_replicated_volume() {
+    if can_run("on_a_distributed_replicated_volume") {
+        check("open-2x2", "replica 2 a:/bricks/1 a:/bricks/2 a:/bricks/3 a:/bricks/4", &[], "rw");
+    }
+}
+
+#[test]
+fn without_leases() {
+    if can_run("without_leases") {
+        check("open-plain", "a:/bricks/1 a:/bricks/2 a:/bricks/3", &[], "cache-size=0");
+    }
+}
+
+#[test]
+fn on_a_dispersed_volume() {
+    if can_run("on_a_dispersed_volume") {
+        check("open-ec", "disperse 3 a:/bricks/1 a:/bricks/2 a:/bricks/3", &[], "rw");
+    }
+}
+
+#[test]
+fn on_a_sharded_volume() {
+    if can_run("on_a_sharded_volume") {
+        let settings = ["features.shard on", "features.shard-block-size 4MB"];
+        check("open-shards", "replica 3 a:/bricks/1 a:/bricks/2 a:/bricks/3", &settings, "rw");
+    }
+}
+
+#[test]
+fn removed_files_outlast_a_restart_of_all_bricks() {
+    if !can_run("removed_files_outlast_a_restart_of_all_bricks") {
+        return;
+    }
+    let lab = serve("open-restart", "replica 2 a:/bricks/1 a:/bricks/2", &[]);
+    mount_twice(&lab, "rw");
+    let restart = format!(
+        "{GLUSTER} volume stop v && {GLUSTER} volume start v && until touch /one/back; do sleep 0.2; done"
+    );
+    lab.inside("a", &format!("timeout 60 python3 /root/removed.py /one /two '{restart}'"));
+    await_freed(&lab);
+}
+
+#[test]
+fn a_restore_makes_open_files_stale() {
+    if !can_run("a_restore_makes_open_files_stale") {
+        return;
+    }
+    let lab = serve("open-restore", "replica 2 a:/bricks/1 a:/bricks/2", &[]);
+    let script = format!(
+        "set -e; mount -t glusterfs a:/v /one; exec 3>>/one/log
+         echo before >&3; sync /one/log
+         {GLUSTER} snapshot create early v no-timestamp
+         echo after >&3; sync /one/log
+         {GLUSTER} volume stop v; {GLUSTER} snapshot restore early; {GLUSTER} volume start v
+         timeout 60 sh -c 'until [ \"$(cat /one/log)\" = before ]; do sleep 0.2; done'
+         /bin/echo late 2>&1 >&3 | grep 'Stale file handle'
+         echo reopened >>/one/log"
+    );
+    lab.inside("a", &script);
+    assert_eq!(lab.inside("a", "cat /one/log").trim(), "before\nreopened");
+}
