@@ -61,7 +61,7 @@ pub enum SessionState {
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Session {
-    /// Names the session's places in the bricks' journals. A new id makes it compare the volumes.
+    /// Names the session's cursors in the bricks' journals. A new id makes it compare the volumes.
     pub id: Uuid,
     pub primary: String,
     pub secondary: Secondary,
@@ -79,7 +79,7 @@ pub struct Session {
     pub gateways: Vec<String>,
 }
 
-/// Where the secondary's files have come from.
+/// Where the secondary's files have come from. It counts only as long as the secondary has no stamp.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SessionOrigin {
@@ -156,6 +156,10 @@ pub enum SessionAction {
 #[serde(rename_all = "kebab-case")]
 pub enum GeoCommand {
     Status,
+    /// Describes those volumes of this pool that have been secondaries, or only the named one.
+    Copies {
+        volume: Option<String>,
+    },
     Create {
         primary: String,
         secondary: Secondary,
@@ -204,6 +208,25 @@ pub struct Progress {
     pub failure: Option<String>,
     /// A checkpoint, and when it was completed.
     pub checkpoint: Option<(u64, u64)>,
+    /// How many inodes have gone to `.lockstep-geo-kept` since this server began to run the session.
+    #[serde(default)]
+    pub kept: u64,
+}
+
+/// What a secondary's own bricks say about it.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct CopyStatus {
+    pub volume: String,
+    /// `HOST::VOLUME`. It comes from another site, and may contain anything.
+    pub primary: String,
+    /// All earlier changes of the primary have arrived.
+    pub complete_s: Option<u64>,
+    /// The first brick of each subvolume that says nothing: it is new, replaced or out of reach.
+    pub unknown_bricks: Vec<String>,
+    /// When a client has first written to the volume.
+    pub foreign_write_s: Option<u64>,
+    /// The session has been deleted.
+    pub is_released: bool,
 }
 
 #[cfg(test)]

@@ -65,7 +65,7 @@ impl Request {
             | Self::Crawls { .. }
             | Self::Scrub { starts: false, .. }
             | Self::Quota { command: QuotaCommand::List { .. }, .. }
-            | Self::Geo(GeoCommand::Status)
+            | Self::Geo(GeoCommand::Status | GeoCommand::Copies { .. })
             | Self::Snapshot(SnapshotCommand::List | SnapshotCommand::Status { .. })
             | Self::RebalanceStatus { stops: false, .. }
             | Self::RemoveBricks { step: RemovalStep::Status, .. } => true,

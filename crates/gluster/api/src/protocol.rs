@@ -5,7 +5,7 @@ use gluster_format::crawl::CrawlEvent;
 use serde::{Deserialize, Serialize};
 
 use crate::bitrot::{BitrotChange, ServerScrub};
-use crate::geo::{GeoCommand, Progress, Session};
+use crate::geo::{CopyStatus, GeoCommand, Progress, Session};
 use crate::quota::{QuotaCommand, QuotaListing};
 use crate::rebalance::{NodeReport, RebalanceMode, RemovalStep};
 use crate::snapshot::{Schedule, Snapshot, SnapshotBrickStatus, SnapshotCommand};
@@ -329,6 +329,7 @@ pub enum Response {
     Snapshots(Vec<Snapshot>, Vec<Schedule>),
     /// A started session has no progress if its server does not answer.
     Sessions(Vec<(Session, Option<Progress>)>),
+    Copies(Vec<CopyStatus>),
     SnapshotStatus(Vec<SnapshotBrickStatus>),
     BrickTable(TableValues),
 }

@@ -9,9 +9,12 @@ use gluster_format::journal::Record;
 /// What a stripe of a dispersed volume stores on each brick.
 const CHUNK_BYTES: u64 = 512;
 
+/// A directory, and a name in it.
+pub type Entry = (Gfid, Vec<u8>);
+
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Batch {
-    pub(crate) entries: BTreeSet<(Gfid, Vec<u8>)>,
+    pub(crate) entries: BTreeSet<Entry>,
     /// Each with its changed bytes, in sorted ranges that do not touch.
     pub(crate) inodes: BTreeMap<Gfid, Vec<Range<u64>>>,
 }
@@ -28,6 +31,10 @@ fn add_range(ranges: &mut Vec<Range<u64>>, new: Range<u64>) {
 }
 
 impl Batch {
+    pub(crate) fn of_names(entries: BTreeSet<Entry>) -> Self {
+        Self { entries, inodes: BTreeMap::new() }
+    }
+
     /// `data_bricks` is the number of bricks that a stripe is spread over, if the volume is dispersed.
     pub fn add(&mut self, record: Record, data_bricks: Option<u64>) {
         match record {

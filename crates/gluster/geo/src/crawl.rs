@@ -7,8 +7,9 @@ use gluster_format::Gfid;
 use gluster_format::rpc::Caller;
 use xxhash_rust::xxh64::xxh64;
 
-use crate::mirror::unless_missing;
-use crate::{Batch, Volumes};
+use crate::Volumes;
+use crate::batch::Batch;
+use crate::volumes::unless_missing;
 
 const PART: usize = 256;
 
@@ -19,7 +20,7 @@ struct Listing {
     directory: Gfid,
     /// The primary is listed first.
     is_of_secondary: bool,
-    /// With the number of the next entry.
+    /// The open directory, and the number of its next entry.
     stream: Option<(DirStream, u64)>,
     seen: HashSet<u64>,
 }
@@ -41,6 +42,11 @@ impl Crawl {
 
     pub fn is_complete(&self) -> bool {
         self.waiting.is_empty() && self.listing.is_none()
+    }
+
+    /// The directory that is being listed.
+    pub fn current(&self) -> Option<Gfid> {
+        self.listing.as_ref().map(|listing| listing.directory)
     }
 
     /// Begins the current directory again. This must follow a failure, and a change of the volumes' clients.

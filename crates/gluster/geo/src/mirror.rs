@@ -1,85 +1,36 @@
 //! Makes the names and inodes of a batch equal on both volumes.
+//!
+//! The steps come in an order that destroys nothing before its successor is durable: new names, contents, the replacement
+//! of files, and last the removals.
 
+mod aside;
+mod comparison;
 mod contents;
 mod inodes;
+mod metadata;
 mod names;
+mod overwriting;
 mod partial_copies;
 mod removal;
+mod replacement;
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use futures_util::{StreamExt, stream};
-use gluster_client::{Errno, FileSystem, Inode};
-use gluster_format::iatt::Iatt;
-use gluster_format::rpc::Caller;
-use gluster_format::{Gfid, ROOT};
+use gluster_format::Gfid;
 
-use crate::Batch;
-pub use partial_copies::PartialCopies;
-
-type Result<T> = std::result::Result<T, Errno>;
-
-/// Clients without a shard translator. Bricks must take them for geo-replication, which may write to a read-only volume.
-#[derive(Clone, Copy)]
-pub struct Volumes<'a> {
-    pub primary: &'a FileSystem,
-    pub secondary: &'a FileSystem,
-}
-
-pub(crate) fn unless_missing<T>(outcome: Result<T>) -> Result<Option<T>> {
-    match outcome {
-        Err(Errno::NOENT | Errno::STALE) => Ok(None),
-        outcome => outcome.map(Some),
-    }
-}
-
-impl Volumes<'_> {
-    /// A file on a subvolume that is down would seem not to exist.
-    fn check_whole(self) -> Result<()> {
-        let is_whole = |volume: &FileSystem| volume.health().unavailable_subvolumes().is_empty();
-        if is_whole(self.primary) && is_whole(self.secondary) { Ok(()) } else { Err(Errno::NOTCONN) }
-    }
-
-    async fn if_present<T>(self, search: impl Future<Output = Result<T>>) -> Result<Option<T>> {
-        self.check_whole()?;
-        let found = unless_missing(search.await)?;
-        self.check_whole().map(|()| found)
-    }
-
-    pub(crate) async fn find(self, volume: &FileSystem, gfid: Gfid) -> Result<Option<Arc<Inode>>> {
-        if volume.belongs_to_self_heal(gfid) {
-            return Ok(None);
-        }
-        let search = async {
-            if gfid == ROOT { volume.root(&Caller::default()).await } else { volume.resolve(gfid).await }
-        };
-        match self.if_present(search).await? {
-            // The files in it would be dropped, or removed from the secondary.
-            None if std::ptr::eq(volume, self.primary) && volume.has_part_of_directory(gfid).await => {
-                Err(Errno::AGAIN)
-            }
-            found => Ok(found),
-        }
-    }
-
-    /// Like [`Self::find`], but not a deleted file that is still open.
-    async fn describe(self, volume: &FileSystem, gfid: Gfid) -> Result<Option<(Arc<Inode>, Iatt)>> {
-        let Some(inode) = self.find(volume, gfid).await? else { return Ok(None) };
-        let found = self.if_present(volume.attributes(&Caller::default(), &inode)).await?;
-        Ok(found.filter(|found| found.nlink > 0).map(|found| (inode, found)))
-    }
-
-    async fn lookup(
-        self,
-        volume: &FileSystem,
-        parent: &Inode,
-        name: &[u8],
-    ) -> Result<Option<(Arc<Inode>, Iatt)>> {
-        self.if_present(volume.lookup(&Caller::default(), parent, name)).await
-    }
-}
+use crate::batch::{Batch, Entry};
+use crate::doubts::Findings;
+use crate::error::{Error, Failure, Result, Subject};
+use crate::paths::Location;
+use crate::watch::Watch;
+use crate::{State, Volumes};
+pub use comparison::Comparison;
+use inodes::Mirrored;
+use names::Postponed;
+use partial_copies::PartialCopies;
 
 /// A session's settings.
 #[derive(Clone, Copy, Debug)]
@@ -90,33 +41,40 @@ pub struct Options {
     pub copies_xattrs: bool,
     pub copies_acls: bool,
     pub has_shards: bool,
-    /// An interrupted copy of a file loses at most this much.
+    /// An interrupted copy of a file loses at most this much. Up to this size a rewritten file gets a stand-in.
     pub durable_bytes: u64,
+    /// How far the clocks may differ by which clients set ctimes.
+    pub clock_skew_s: u64,
 }
 
-/// While records are missing, an unchanged range of a file cannot be taken for equal.
-#[derive(Debug, Default)]
-pub struct Comparison {
-    /// A file that has changed since then is copied even if its size and mtime agree.
-    suspect_since_s: Option<u64>,
-    /// The large files that have been copied whole, for which the records suffice again.
-    copied: RefCell<HashSet<Gfid>>,
+/// What a round has learnt about the volumes before it changes anything.
+#[derive(Clone, Copy, Debug)]
+pub struct Situation {
+    pub state: State,
+    /// In [`State::Mixed`], the time until which both volumes were the same.
+    pub agreed_s: Option<u64>,
+    /// Clients can write to the secondary without a record of it.
+    pub is_unguarded: bool,
+    pub copies_limits: bool,
 }
 
-impl Comparison {
-    /// Forgets what has been copied, and also suspects the files that have changed since this time.
-    pub fn begin_again(&mut self, suspect_since_s: Option<u64>) {
-        self.suspect_since_s = self.suspect_since_s.into_iter().chain(suspect_since_s).min();
-        self.copied.take();
-    }
+/// Why the names of a batch are looked at.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Origin {
+    Records,
+    /// A crawl has listed them. Where the secondary would lose a name, a record may still follow.
+    Crawl,
+    /// A crawl has listed them, and no record has followed.
+    Overdue,
 }
 
-/// What a round has left.
+/// What a batch has left.
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub failed: Batch,
-    /// The gfid of the inode or directory of one failure, and its error.
-    pub failure: Option<(Gfid, Errno)>,
+    /// One of the failures.
+    pub failure: Option<Failure>,
+    pub findings: Findings,
     /// The directories that the batch's names lead to.
     pub directories: Vec<Gfid>,
     /// Those of them that have been created or moved.
@@ -125,52 +83,164 @@ pub struct Outcome {
     pub has_met_private: bool,
 }
 
-/// One round. Its futures share it on one thread.
+/// What lasts from one batch to the next.
+pub struct Memory {
+    pub partial_copies: PartialCopies,
+    /// Set while inodes may be in `.lockstep-geo-moving`.
+    has_parked: Cell<bool>,
+    /// How many inodes have gone to `.lockstep-geo-kept`.
+    pub kept: Cell<u64>,
+}
+
+impl Default for Memory {
+    fn default() -> Self {
+        Self { partial_copies: PartialCopies::default(), has_parked: true.into(), kept: Cell::default() }
+    }
+}
+
+impl Memory {
+    pub const fn has_parked(&self) -> bool {
+        self.has_parked.get()
+    }
+
+    /// Must follow a loss of records, or of anything on the secondary.
+    pub fn forget_secondary(&self) {
+        self.partial_copies.clear();
+        self.has_parked.set(true);
+    }
+}
+
+/// The work on one batch. Its futures share it on one thread.
 pub struct Mirror<'a> {
     pub volumes: Volumes<'a>,
     pub options: Options,
+    pub situation: Situation,
+    pub origin: Origin,
     pub comparison: Option<&'a Comparison>,
-    /// What only the secondary has is set aside, because it may be the only copy.
-    pub keeps_extras: bool,
-    /// Set while inodes may be waiting for their new names. It must begin as true.
-    pub has_parked: &'a Cell<bool>,
-    pub partial_copies: &'a PartialCopies,
-    pub is_cancelled: &'a dyn Fn() -> bool,
+    /// Outstanding work may yet remove the file of a deleted shard.
+    pub shards_may_wait: bool,
+    pub memory: &'a Memory,
+    pub watch: &'a Watch<'a>,
+    pub outcome: RefCell<Outcome>,
+    /// The inodes whose attributes and contents must be looked at next.
+    pub touched: RefCell<BTreeSet<Gfid>>,
 }
+
+type Inodes = BTreeMap<Gfid, Vec<Range<u64>>>;
 
 impl Mirror<'_> {
     /// # Errors
     /// ENOTCONN or EINTR, after which the whole batch must be applied again.
-    pub async fn apply(&self, batch: &Batch) -> Result<Outcome> {
-        let mut outcome = self.attempt(batch).await?;
+    pub async fn apply(self, batch: &Batch) -> Result<Outcome> {
+        let lacking = self.attempt(batch).await?;
         // Most failures come from a rename or removal during the round.
-        if !outcome.failed.is_empty() {
-            let again = self.attempt(&outcome.failed).await?;
-            outcome.directories.extend(again.directories);
-            outcome.placed.extend(again.placed);
-            (outcome.failed, outcome.failure) = (again.failed, again.failure);
+        let mut again = std::mem::take(&mut self.outcome.borrow_mut().failed);
+        again.entries.extend(lacking);
+        if !again.is_empty() {
+            self.outcome.borrow_mut().failure = None;
+            let lacking = self.attempt(&again).await?;
+            self.outcome.borrow_mut().failed.entries.extend(lacking);
         }
+        let mut outcome = self.outcome.into_inner();
+        outcome.findings.unrecorded.retain(|entry| !batch.entries.contains(entry));
         Ok(outcome)
     }
 
-    async fn attempt(&self, batch: &Batch) -> Result<Outcome> {
-        let (mut inodes, mut outcome) = (batch.inodes.clone(), Outcome::default());
-        let touched = RefCell::default();
-        self.mirror_names(&batch.entries, &touched, &mut outcome).await?;
-        touched.into_inner().into_iter().for_each(|gfid: Gfid| _ = inodes.entry(gfid).or_default());
-        for ((gfid, ranges), copied) in
-            self.each(&inodes, async |(gfid, ranges)| self.mirror_inode(**gfid, ranges).await).await?
-        {
-            if let Err(errno) = copied {
-                outcome.failed.inodes.insert(*gfid, ranges.clone());
-                outcome.failure = Some((*gfid, errno));
+    /// Returns the names of inodes that have changed on the primary, and that the secondary lacks.
+    async fn attempt(&self, batch: &Batch) -> Result<BTreeSet<Entry>> {
+        let mut postponed = Postponed::default();
+        Box::pin(self.add_names(&batch.entries, &mut postponed)).await?;
+        Box::pin(self.add_shards(&mut postponed)).await?;
+
+        let mut inodes = batch.inodes.clone();
+        for gfid in self.touched.take() {
+            inodes.entry(gfid).or_default();
+        }
+        // These directories get their times after their last change.
+        for directory in postponed.directories() {
+            inodes.remove(&directory);
+            self.touch(directory);
+        }
+        let mirrored = self.mirror_inodes(&inodes).await?;
+        self.replace_files(postponed.replacements, &mirrored).await?;
+        self.remove_names(postponed.removals).await?;
+        self.mirror_touched().await?;
+
+        if self.origin != Origin::Records {
+            return Ok(BTreeSet::new());
+        }
+        let missing = batch.inodes.keys().filter(|gfid| mirrored.get(*gfid) == Some(&Mirrored::Missing));
+        self.name_missing(missing.copied()).await
+    }
+
+    /// The result omits the inodes that have failed.
+    async fn mirror_inodes(&self, inodes: &Inodes) -> Result<BTreeMap<Gfid, Mirrored>> {
+        let mut done = BTreeMap::new();
+        let outcomes =
+            self.each(inodes, async |(gfid, ranges)| self.mirror_inode(**gfid, ranges).await).await?;
+        for ((gfid, ranges), outcome) in outcomes {
+            match outcome {
+                Ok(mirrored) => _ = done.insert(*gfid, mirrored),
+                Err(error) => self.fail_inode(*gfid, ranges, error),
             }
         }
-        Ok(outcome)
+        Ok(done)
     }
 
-    fn check_running(&self) -> Result<()> {
-        if (self.is_cancelled)() { Err(Errno::INTR) } else { self.volumes.check_whole() }
+    async fn mirror_touched(&self) -> Result<()> {
+        // A file with a stand-in touches its directory.
+        while !self.touched.borrow().is_empty() {
+            let touched: Inodes = self.touched.take().into_iter().map(|gfid| (gfid, Vec::new())).collect();
+            self.mirror_inodes(&touched).await?;
+        }
+        Ok(())
+    }
+
+    /// Usually the records of these inodes' names have yet to be read. If none comes, the secondary has lost files.
+    async fn name_missing(&self, missing: impl Iterator<Item = Gfid>) -> Result<BTreeSet<Entry>> {
+        let mut names = BTreeSet::new();
+        for (gfid, location) in self.each(missing, async |gfid| self.locate_original(*gfid).await).await? {
+            match location {
+                Ok(Some(Location::Public(entry))) => {
+                    self.note_unrecorded(entry.clone());
+                    names.insert(entry);
+                }
+                Ok(Some(Location::Unknown)) => _ = self.outcome.borrow_mut().findings.nameless.insert(gfid),
+                Ok(Some(Location::Trash | Location::Private) | None) => {}
+                Err(error) => self.fail_inode(gfid, &[], error),
+            }
+        }
+        Ok(names)
+    }
+
+    /// Returns `None` if the primary no longer has the inode.
+    async fn locate_original(&self, gfid: Gfid) -> Result<Option<Location>> {
+        let volumes = self.volumes;
+        let Some((original, _)) = volumes.describe(volumes.primary, gfid).await? else { return Ok(None) };
+        Ok(Some(volumes.locate(volumes.primary, &original).await?))
+    }
+
+    /// Notes that the secondary lacked a name that a record has presupposed.
+    fn note_unrecorded(&self, entry: Entry) {
+        if self.origin == Origin::Records {
+            self.outcome.borrow_mut().findings.unrecorded.insert(entry);
+        }
+    }
+
+    fn touch(&self, gfid: Gfid) {
+        self.touched.borrow_mut().insert(gfid);
+    }
+
+    fn fail_inode(&self, gfid: Gfid, ranges: &[Range<u64>], error: Error) {
+        let mut outcome = self.outcome.borrow_mut();
+        outcome.failed.absorb(Batch { entries: BTreeSet::new(), inodes: [(gfid, ranges.to_vec())].into() });
+        outcome.failure = Some(Failure { subject: Subject::Inode(gfid), error });
+    }
+
+    fn fail_name(&self, entry: &Entry, error: Error) {
+        let mut outcome = self.outcome.borrow_mut();
+        outcome.failed.entries.insert(entry.clone());
+        outcome.failure = Some(Failure { subject: Subject::Name(entry.clone()), error });
     }
 
     /// Runs jobs side by side. All are awaited, because one that is dropped would keep its locks.
@@ -180,15 +250,15 @@ impl Mirror<'_> {
         job: impl AsyncFn(&I) -> Result<T>,
     ) -> Result<Vec<(I, Result<T>)>> {
         let run = async |item: I| {
-            let outcome = async {
-                self.check_running()?;
-                job(&item).await
-            }
-            .await;
+            let outcome = match self.watch.check().await {
+                Ok(()) => job(&item).await,
+                Err(errno) => Err(errno.into()),
+            };
             (item, outcome)
         };
         let outcomes =
             stream::iter(items).map(&run).buffer_unordered(self.options.jobs.max(1)).collect().await;
-        self.check_running().map(|()| outcomes)
+        self.watch.check().await?;
+        Ok(outcomes)
     }
 }

@@ -1,296 +1,351 @@
-//! What a session remembers between its rounds: a comparison that is under way, and what has failed.
+//! The round of a session, which the daemon and the simulation both run.
+//!
+//! 1. [`Replicator::places`] says where to read each brick's records.
+//! 2. [`Replicator::take_in`] makes [`Work`] of the pages that were read.
+//! 3. [`Replicator::apply`] reads the secondary's stamps, copies, stamps the secondary, and only then moves the cursors on.
 
-use std::cell::Cell;
-use std::collections::HashSet;
+mod backlog;
+mod stamper;
 
-use gluster_client::Errno;
 use gluster_format::journal::Record;
 use gluster_format::{Gfid, ROOT};
+use uuid::Uuid;
 
-use crate::crawl::Crawl;
-use crate::mirror::{Comparison, Mirror, PartialCopies};
-use crate::unsynced::{self, UnsyncedMark};
-use crate::{Batch, Cursor, Options, Page, Volumes};
+use crate::batch::Batch;
+use crate::cursors::{Cursors, successful};
+use crate::error::{During, Error, Failure, Step, Subject};
+use crate::mirror::Situation;
+use crate::state::{Lineage, is_unguarded};
+use crate::watch::Watch;
+use crate::{
+    Contents, Cursor, Fault, Layout, Options, Page, Pages, Place, Primary, Protection, Stamps, State,
+    UnreadSet, Volumes,
+};
+use backlog::{Backlog, Context};
+use stamper::Stamper;
 
-/// What becomes of inodes that only the secondary has, during a comparison.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Extras {
-    Removed,
-    Kept,
-    /// Removed only if a record names them.
-    KeptUnlessRecorded,
-}
+const RETRY_INTERVAL_S: u64 = 5;
+
+/// With more failed names and inodes than this, new records stay on the bricks.
+const FAILED_MAX: usize = 10_000;
 
 /// The connections and settings of one round.
 #[derive(Clone, Copy)]
 pub struct Round<'a> {
     pub volumes: Volumes<'a>,
     pub options: Options,
-    pub extras: Extras,
+    pub session: Uuid,
+    pub primary: &'a Primary,
+    /// What a secondary without a stamp had when the session began, unless a comparison has been completed since.
+    pub unstamped: Contents,
+    pub protection: Protection,
+    pub checkpoint_s: Option<u64>,
+    pub now_s: &'a dyn Fn() -> u64,
     pub is_cancelled: &'a dyn Fn() -> bool,
 }
 
-struct Scan {
-    crawl: Crawl,
-    /// `None` if only some new directories are crawled.
-    comparison: Option<Comparison>,
-    /// An earlier session may have left torn files, and its marks have yet to be read.
-    needs_marks: bool,
-}
-
-#[derive(Clone, Copy, Eq, PartialEq)]
-enum Origin {
-    Records,
-    /// The names of a crawl, or earlier failures that may be such names.
-    Crawl,
-}
-
-/// The result of a round whose records have been applied, or are among the failures.
-pub struct Applied {
-    /// Nothing was left to do.
-    pub is_idle: bool,
-    /// Whether the comparison has more names. After an error, the next round lists the directory again.
-    pub compared: Result<bool, Errno>,
-    /// The removal of the inodes that have waited for their new names.
-    pub cleared: Result<(), Errno>,
-}
-
-/// A round calls [`Self::take_in`], and ends if there are [`Self::first_places`]. Else it calls [`Self::apply`] and, if
-/// that has succeeded, [`Self::place_after`] for each page.
-pub struct Replicator {
-    scan: Option<Scan>,
-    /// The bricks whose stored wish for a crawl has been acted on.
-    scanned_for: HashSet<usize>,
-    has_compared: bool,
-    failed: Batch,
-    failure: Option<(Gfid, Errno)>,
-    has_parked: Cell<bool>,
-    partial_copies: PartialCopies,
-    /// The last records have named something that is not replicated. The other name of a rename may follow.
-    has_met_private: bool,
-    /// The earliest time of the bricks' places.
+/// The records that one round applies.
+pub struct Work {
+    batch: Batch,
+    pages: Pages,
+    /// The time up to which all records have been read, or `None` if there is a backlog.
+    read_until_s: Option<u64>,
+    /// The earliest time of the bricks' cursors.
     synced_s: u64,
-    mark: UnsyncedMark,
+    /// The serial number of the last stamp that each subvolume of the primary has seen.
+    serials: Vec<u64>,
+}
+
+impl Work {
+    /// The numbers of names, of files with changed data, and of other inodes.
+    pub fn counts(&self) -> [u64; 3] {
+        self.batch.counts()
+    }
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Pace {
+    /// More work is waiting.
+    Busy,
+    /// The round has done what could be done.
+    Pausing,
+    /// Nothing was left to do.
+    Idle,
+}
+
+/// What a session tells its administrator.
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    /// The positions of the bricks whose records are being read.
+    pub bricks: Vec<usize>,
+    pub backlog_bytes: u64,
+    /// The latest time of the cursors that were found on the bricks.
+    pub resumed_s: Option<u64>,
+    /// The secondary holds all changes from before this time. A checkpoint before it is complete.
+    pub complete_s: Option<u64>,
+    pub is_comparing: bool,
+    /// The number of names and inodes that wait for another attempt.
+    pub failures: usize,
+    /// The path, step and error of one of them.
+    pub failure: Option<String>,
+    /// How many inodes this process has moved or copied to `.lockstep-geo-kept`.
+    pub kept: u64,
+}
+
+/// What a session remembers between its rounds.
+pub struct Replicator {
+    cursors: Cursors,
+    lineage: Lineage,
+    sets: usize,
+    backlog: Backlog,
+    stamper: Stamper,
+    retried_s: u64,
+    report: Report,
 }
 
 impl Default for Replicator {
     fn default() -> Self {
         Self {
-            scan: None,
-            scanned_for: HashSet::new(),
-            has_compared: true,
-            failed: Batch::default(),
-            failure: None,
-            has_parked: Cell::new(true),
-            partial_copies: PartialCopies::default(),
-            has_met_private: false,
-            synced_s: 0,
-            mark: UnsyncedMark::default(),
+            cursors: Cursors::default(),
+            lineage: Lineage::Compared,
+            sets: 0,
+            backlog: Backlog::default(),
+            stamper: Stamper::default(),
+            retried_s: 0,
+            report: Report::default(),
         }
     }
 }
 
+async fn fault_at(volumes: Volumes<'_>, gfid: Gfid, error: Error) -> Fault {
+    Fault::Failed(volumes.explain(&Failure { subject: Subject::Inode(gfid), error }).await)
+}
+
 impl Replicator {
-    pub const fn is_comparing(&self) -> bool {
-        self.scan.is_some()
-    }
-
-    /// Whether a comparison has been completed with all of today's bricks. A new one may replace a lost disk, whose
-    /// files only the secondary still has.
-    pub const fn has_compared(&self) -> bool {
-        self.has_compared
-    }
-
-    /// The number of names and inodes that wait for [`Self::retry`].
-    pub fn failures(&self) -> usize {
-        self.failed.len()
-    }
-
-    /// One of those failures: an inode or a name's directory, and its error.
-    pub fn failure(&self) -> Option<(Gfid, Errno)> {
-        self.failure.filter(|_| !self.failed.is_empty())
-    }
-
-    /// Whether the volumes differ only by records that have yet to be applied.
-    pub fn is_settled(&self) -> bool {
-        self.scan.is_none() && self.failed.is_empty()
-    }
-
-    /// Gathers the records of bricks, each given with its position, and begins a comparison if some are missing.
-    /// `data_bricks` is the number of bricks that a stripe is spread over, if the volume is dispersed.
-    pub fn take_in<'a>(
-        &mut self,
-        pages: impl Iterator<Item = (usize, &'a Page)>,
-        data_bricks: Option<u64>,
-    ) -> Batch {
-        let (mut batch, mut synced_s) = (Batch::default(), u64::MAX);
-        for (position, page) in pages {
-            let is_first_sight = self.scanned_for.insert(position);
-            if is_first_sight || page.next.synced_s.is_none() {
-                self.has_compared &= page.next.has_compared;
-            }
-            if page.records.contains(&Record::Gap) || page.next.needs_crawl && is_first_sight {
-                self.begin_comparison(page.next.synced_s);
-            }
-            synced_s = synced_s.min(page.next.synced_s.unwrap_or(page.read_until_s));
-            page.records.iter().for_each(|record| batch.add(record.clone(), data_bricks));
+    pub fn report(&self) -> Report {
+        Report {
+            complete_s: self.stamper.complete_s(),
+            is_comparing: self.backlog.is_crawling(),
+            failures: self.backlog.failures(),
+            kept: self.backlog.kept(),
+            ..self.report.clone()
         }
-        self.synced_s = synced_s;
-        batch
-    }
-
-    fn begin_comparison(&mut self, suspect_since_s: Option<u64>) {
-        let mut comparison = self.scan.take().and_then(|scan| scan.comparison).unwrap_or_default();
-        comparison.begin_again(suspect_since_s);
-        self.scan =
-            Some(Scan { crawl: Crawl::of(vec![ROOT]), comparison: Some(comparison), needs_marks: true });
-        self.partial_copies.clear();
-    }
-
-    /// The primary has a mark if it has been a secondary, whose torn files must not pass for those that they came from.
-    async fn read_marks(&mut self, volumes: Volumes<'_>) -> Result<(), Errno> {
-        let Some(scan) = self.scan.as_mut().filter(|scan| scan.needs_marks && !self.has_compared) else {
-            return Ok(());
-        };
-        for volume in [volumes.primary, volumes.secondary] {
-            let since_s = unsynced::read(volume).await?;
-            scan.comparison.iter_mut().for_each(|comparison| comparison.begin_again(since_s));
-        }
-        scan.needs_marks = false;
-        Ok(())
     }
 
     /// Must follow a change of the volumes' clients.
     pub fn rewind(&mut self) {
-        self.scan.iter_mut().for_each(|scan| scan.crawl.rewind());
+        self.backlog.rewind();
     }
 
-    /// # Errors
-    /// ENOTCONN or EINTR. The failures are then kept.
-    pub async fn retry(&mut self, round: Round<'_>) -> Result<(), Errno> {
-        let failed = std::mem::take(&mut self.failed);
-        self.mirror_batch(round, failed, Origin::Crawl).await
+    /// One for each brick. The cursors that are to be stored have had their records applied.
+    pub fn places(&mut self, layout: &Layout, now_s: u64) -> Vec<Place> {
+        self.cursors.places(layout, now_s)
     }
 
-    /// Applies the records, and then a part of the comparison if one is due. `read_until_s` is the time up to which all
-    /// records have been read, or `None` if there is a backlog.
+    /// Gathers the records of the bricks, and begins a comparison if some are missing. Returns `None` if the round ends
+    /// here, because a brick's first cursor must be stored before anything is copied: its time tells which files the
+    /// brick may have lost in a crash since.
     ///
     /// # Errors
-    /// If a volume fails, or the round is cancelled. The records must then be read again.
-    pub async fn apply(
-        &mut self,
-        round: Round<'_>,
-        batch: Batch,
-        read_until_s: Option<u64>,
-    ) -> Result<Applied, Errno> {
-        let (secondary, is_settled) = (round.volumes.secondary, self.is_settled());
-        let idle_s = read_until_s.filter(|_| batch.is_empty() && is_settled);
-        self.read_marks(round.volumes).await?;
-        if let Some(idle_s) = idle_s {
-            self.partial_copies.clear();
-            // A mark that stays only makes a later session copy more.
-            let _ = self.mark.clear(secondary, idle_s).await;
-        } else if !batch.is_empty() {
-            match self.mark.set(secondary, self.synced_s, is_settled).await {
-                // A full secondary must still receive removals.
-                Ok(()) | Err(Errno::NOSPC | Errno::DQUOT) => {}
-                Err(errno) => return Err(errno),
+    /// If the changes of some subvolume cannot be read.
+    pub fn take_in(&mut self, layout: &Layout, pages: Pages) -> Result<Option<Work>, UnreadSet> {
+        self.report.backlog_bytes =
+            successful(&pages).map(|(_, page)| page.backlog_bytes).fold(0, u64::saturating_add);
+        if self.report.resumed_s.is_none() {
+            self.report.resumed_s = successful(&pages).filter_map(|(_, page)| page.next.synced_s).max();
+        }
+        self.report.bricks = layout.covering(&pages)?;
+        self.sets = layout.sets().count();
+        self.lineage = self.lineage.min(layout.lineage(&pages));
+        let mut batch = Batch::default();
+        let mut synced_s = u64::MAX;
+        for (position, page) in successful(&pages) {
+            if self.cursors.note_seen(position) && !page.is_first() {
+                self.resume(&page.next);
+            }
+            if page.records.contains(&Record::Gap) {
+                self.backlog.begin_comparison(page.next.synced_s);
+            }
+            synced_s = synced_s.min(page.next.synced_s.unwrap_or(page.read_until_s));
+            for record in &page.records {
+                batch.add(record.clone(), layout.data_bricks);
             }
         }
-        self.mirror_batch(round, batch, Origin::Records).await?;
-        let compared = self.compare(round).await;
-        let cleared = self.mirror(round, Origin::Records).clear_parking(idle_s.is_some()).await;
-        Ok(Applied { is_idle: idle_s.is_some(), compared, cleared })
-    }
-
-    async fn compare(&mut self, round: Round<'_>) -> Result<bool, Errno> {
-        let Some(scan) = &mut self.scan else { return Ok(false) };
-        let mut batch = Batch::default();
-        let listed = scan.crawl.advance(round.volumes, &mut batch).await.inspect_err(|_| scan.crawl.rewind());
-        self.mirror_batch(round, batch, Origin::Crawl).await.and(listed)?;
-        let has_more = self.scan.as_ref().is_some_and(|scan| !scan.crawl.is_complete());
-        if !has_more && self.failed.is_empty() {
-            self.has_compared |= self.scan.take().is_some_and(|scan| scan.comparison.is_some());
+        if self.begin_cursors(&pages) {
+            return Ok(None);
         }
-        Ok(has_more)
+        let times =
+            self.report.bricks.iter().filter_map(|at| Some(pages[*at].as_ref().ok()?.page.read_until_s));
+        let read_until_s = if self.report.backlog_bytes == 0 { times.min() } else { None };
+        Ok(Some(Work { batch, read_until_s, synced_s, serials: layout.serials(&pages), pages }))
     }
 
-    /// The places after the bricks' first pages, whose records the comparison covers. They must be stored before anything
-    /// is copied: their times tell which files a brick may have lost in a crash since.
-    pub fn first_places<'a>(&self, pages: impl Iterator<Item = (usize, &'a Page)>) -> Vec<(usize, Cursor)> {
-        let first = pages.filter(|(_, page)| page.next.synced_s.is_none());
-        first.map(|(position, page)| (position, self.place_after(page.clone(), false))).collect()
-    }
-
-    /// The place after a page whose records have been applied, or are among the failures.
-    pub fn place_after(&self, page: Page, is_running: bool) -> Cursor {
-        let mut cursor = page.next;
-        // A brick that is down may have lost records of any time since it was last read.
-        if cursor.synced_s.is_none() || is_running && self.is_settled() && page.backlog_bytes == 0 {
-            cursor.synced_s = Some(page.read_until_s);
+    /// Acts on what an earlier process has stored in a cursor.
+    fn resume(&mut self, cursor: &Cursor) {
+        if cursor.has_lost_files {
+            self.lineage = Lineage::Broken;
+        } else if !cursor.has_compared {
+            self.lineage = self.lineage.min(Lineage::Extended);
         }
-        (cursor.needs_crawl, cursor.has_compared) = (!self.is_settled(), self.has_compared);
+        if cursor.needs_crawl {
+            self.backlog.begin_comparison(cursor.synced_s);
+        }
+    }
+
+    /// Returns whether any brick had no cursor. The comparison covers the contents that its first page names, but only
+    /// those records show that a missing name was deleted.
+    fn begin_cursors(&mut self, pages: &Pages) -> bool {
+        let mut is_any = false;
+        for (position, page) in successful(pages).filter(|(_, page)| page.is_first()) {
+            let mut recorded = Batch::default();
+            for record in page.records.iter().filter(|record| matches!(record, Record::Entry(..))) {
+                recorded.add(record.clone(), None);
+            }
+            self.backlog.carry_over(recorded);
+            self.cursors.advance(position, self.cursor_after(page, Some(page.read_until_s)));
+            is_any = true;
+        }
+        is_any
+    }
+
+    fn cursor_after(&self, page: &Page, synced_s: Option<u64>) -> Cursor {
+        let mut cursor = page.next.clone();
+        cursor.synced_s = synced_s.or(cursor.synced_s);
+        cursor.needs_crawl = !self.backlog.is_settled();
+        cursor.has_compared = self.lineage == Lineage::Compared;
+        cursor.has_lost_files = self.lineage == Lineage::Broken;
+        cursor.sets = Some(self.sets);
+        cursor.serial = self.stamper.serial().or(cursor.serial);
         cursor
     }
 
-    fn mirror<'a>(&'a self, round: Round<'a>, origin: Origin) -> Mirror<'a> {
-        let keeps_extras = match round.extras {
-            Extras::Removed => false,
-            Extras::Kept => true,
-            Extras::KeptUnlessRecorded => origin == Origin::Crawl,
+    /// Applies the records, and then a part of the comparison if one is due.
+    ///
+    /// # Errors
+    /// If the session has halted, a volume fails, or the round is cancelled. Records whose effect is not certain are
+    /// read again.
+    pub async fn apply(&mut self, round: Round<'_>, work: Work) -> Result<Pace, Fault> {
+        let outcome = self.run(round, work).await;
+        self.report.failure = match self.backlog.failure() {
+            Some(failure) => Some(round.volumes.explain(failure).await),
+            None => None,
         };
-        let comparison = self.scan.as_ref().and_then(|scan| scan.comparison.as_ref());
-        Mirror {
-            volumes: round.volumes,
-            options: round.options,
-            comparison,
-            keeps_extras: keeps_extras && self.scan.is_some(),
-            partial_copies: &self.partial_copies,
-            has_parked: &self.has_parked,
-            is_cancelled: round.is_cancelled,
+        match outcome {
+            Err(Fault::TooManyFailures(_)) => {
+                Err(Fault::TooManyFailures(self.report.failure.clone().unwrap_or_default()))
+            }
+            outcome => outcome,
         }
     }
 
-    async fn mirror_batch(
-        &mut self,
-        round: Round<'_>,
-        mut batch: Batch,
-        origin: Origin,
-    ) -> Result<(), Errno> {
-        if batch.is_empty() {
-            return Ok(());
-        }
-        let mut outcome = match self.mirror(round, origin).apply(&batch).await {
-            Ok(outcome) => outcome,
-            Err(errno) => {
-                // Records that were read again would begin a long copy anew, so the rest of these counts as failed.
-                let keeps_records =
-                    self.partial_copies.subtract_from(&mut batch) && origin == Origin::Records;
-                // Other records are read again, but may have moved directories that a crawl has yet to reach.
-                if keeps_records || origin == Origin::Crawl || self.scan.is_some() {
-                    self.failed.absorb(batch);
-                }
-                return if keeps_records { Ok(()) } else { Err(errno) };
-            }
+    async fn run(&mut self, round: Round<'_>, work: Work) -> Result<Pace, Fault> {
+        let volumes = round.volumes;
+        let situation = self.assess(round, &work).await?;
+        let watch = Watch::new(round, self.stamper.claim());
+        let context = Context {
+            round,
+            situation,
+            watch: &watch,
+            complete_s: self.stamper.complete_s(),
+            shards_may_wait: true,
         };
-        self.partial_copies.subtract_from(&mut outcome.failed);
-        let mut may_come_from_private = false;
-        if origin == Origin::Records {
-            may_come_from_private = outcome.has_met_private || self.has_met_private;
-            self.has_met_private = outcome.has_met_private;
+        let was_idle = work.batch.is_empty() && self.backlog.is_idle();
+        if let Err(error) = self.prepare(context, &work).await {
+            return Err(fault_at(volumes, ROOT, error).await);
         }
-        if let Some(scan) = &mut self.scan {
-            scan.crawl.extend(if origin == Origin::Crawl { outcome.directories } else { outcome.placed });
-        } else if may_come_from_private {
-            // No record names the contents of a directory that has left the trash.
-            self.scan = Some(Scan {
-                crawl: Crawl::of([outcome.directories, outcome.placed].concat()),
-                comparison: None,
-                needs_marks: false,
-            });
+        if self.backlog.failures() > FAILED_MAX {
+            return Err(Fault::TooManyFailures(String::new()));
         }
-        self.failure = outcome.failure.or(self.failure());
-        self.failed.absorb(outcome.failed);
+        if let Err(error) = self.backlog.apply_records(context, work.batch).await {
+            return Err(fault_at(volumes, ROOT, error).await);
+        }
+        let continued = self.backlog.continue_work(context, work.read_until_s).await;
+        if self.backlog.take_completed_comparison() {
+            self.lineage = Lineage::Compared;
+            self.stamper.note_compared();
+        }
+        if let Some(since_s) = self.backlog.take_sign_of_loss() {
+            self.stamper.note_damage(since_s);
+        }
+        let complete_s = match work.read_until_s {
+            Some(read_until_s) if continued.is_ok() => self.backlog.complete_s(read_until_s),
+            _ => None,
+        };
+        let has_changed = self.backlog.take_has_changed();
+        if let Err(error) = self.stamper.seal(round, has_changed, complete_s).await {
+            self.backlog.note_unsealed(has_changed);
+            return Err(fault_at(volumes, ROOT, error).await);
+        }
+        self.advance_cursors(&work.pages);
+        match continued {
+            Err(failure) => Err(Fault::Failed(volumes.explain(&failure).await)),
+            Ok(()) if work.read_until_s.is_none() || self.backlog.can_go_on() => Ok(Pace::Busy),
+            Ok(()) if was_idle && !has_changed && self.backlog.is_idle() => Ok(Pace::Idle),
+            Ok(()) => Ok(Pace::Pausing),
+        }
+    }
+
+    /// Finds the session's state, and begins a comparison if either volume has gone back in time.
+    async fn assess(&mut self, round: Round<'_>, work: &Work) -> Result<Situation, Fault> {
+        let volumes = round.volumes;
+        let stamps = match Stamps::read(volumes.secondary).await.during(Step::ReadStamp) {
+            Ok(stamps) => stamps,
+            Err(error) => return Err(fault_at(volumes, ROOT, error).await),
+        };
+        let state = |this: &Self| {
+            State::of(round.primary.id, &stamps, this.stamper.contents(), round.protection, this.lineage)
+        };
+        state(self).check_may_copy(&stamps, round.protection)?;
+
+        let review = self.stamper.review(round, &stamps, &work.serials, self.lineage).await;
+        if review.has_primary_gone_back {
+            self.lineage = Lineage::Broken;
+        }
+        if review.was_empty {
+            self.lineage = self.lineage.max(Lineage::Extended);
+        }
+        for since_s in review.comparisons {
+            self.backlog.begin_comparison(since_s);
+        }
+        if let Err(error) = self.stamper.store_review(round).await {
+            return Err(fault_at(volumes, ROOT, error).await);
+        }
+        let agreed_s =
+            if let Contents::Mixed { agreed_s } = self.stamper.contents() { agreed_s } else { None };
+        Ok(Situation {
+            state: state(self),
+            agreed_s,
+            is_unguarded: is_unguarded(&stamps, round.protection),
+            copies_limits: self.stamper.copies_limits(),
+        })
+    }
+
+    /// Does what must precede the new records: the mark of torn files, and another attempt at the failures.
+    async fn prepare(&mut self, context: Context<'_>, work: &Work) -> Result<(), Error> {
+        if self.lineage != Lineage::Compared || self.stamper.contents() != Contents::Copied {
+            self.backlog.suspect_torn_files(context.round.volumes).await.during(Step::ReadStamp)?;
+        }
+        let secondary = context.round.volumes.secondary;
+        let has_records = !work.batch.is_empty();
+        let marked =
+            self.backlog.mark_torn_files(secondary, has_records, work.synced_s, work.read_until_s).await;
+        marked.during(Step::WriteStamp)?;
+        let now_s = (context.round.now_s)();
+        if self.backlog.failures() > 0 && now_s.abs_diff(self.retried_s) >= RETRY_INTERVAL_S {
+            self.retried_s = now_s;
+            self.backlog.retry(context).await?;
+        }
         Ok(())
+    }
+
+    /// Moves on past pages whose records have been applied, or are among the failures.
+    fn advance_cursors(&mut self, pages: &Pages) {
+        for (position, read) in pages.iter().enumerate() {
+            let Ok(read) = read else { continue };
+            // A brick that is down may have lost records of any time since it was last read.
+            let is_current = read.is_running && self.backlog.is_settled() && read.page.backlog_bytes == 0;
+            let cursor = self.cursor_after(&read.page, is_current.then_some(read.page.read_until_s));
+            self.cursors.advance(position, cursor);
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! One session's place in the records of one brick. It is stored on the brick, so any server can continue.
+//! One session's cursor in the records of one brick. It is stored on the brick, so any server can continue.
 
 use std::fs;
 use std::io;
@@ -22,21 +22,30 @@ pub struct Cursor {
     version: u32,
     journal: journal::Position,
     changelog: changelog::Position,
-    /// The records before this place do not cover all differences.
+    /// The records before this cursor do not cover all differences.
     pub needs_crawl: bool,
     /// Changes after this time may lack their records, if there is a gap.
     pub synced_s: Option<u64>,
     /// A comparison of the volumes has been completed with this brick, so all that is on the secondary has come from the primary.
     pub has_compared: bool,
-    /// The brick has had a stored place of the session.
+    /// The brick has had a stored cursor of the session.
     #[serde(default)]
     was_stored: bool,
+    /// The primary may have lost files, and no comparison has been completed since.
+    #[serde(default)]
+    pub(crate) has_lost_files: bool,
+    /// The number of the primary's subvolumes.
+    #[serde(default)]
+    pub(crate) sets: Option<usize>,
+    /// The serial number of a stamp that all subvolumes of the secondary have stored.
+    #[serde(default)]
+    pub(crate) serial: Option<u64>,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Page {
     pub records: Vec<Record>,
-    /// The place after the records.
+    /// The cursor after the records.
     pub next: Cursor,
     pub backlog_bytes: u64,
     /// The time up to which all changes have been read, if there is no backlog.
@@ -49,10 +58,24 @@ impl Cursor {
     fn new(now_s: u64) -> Self {
         Self { version: VERSION, changelog: (now_s, 0), ..Self::default() }
     }
+
+    /// Whether the cursor may be one of a brick's present disk, and not of one that this has replaced.
+    pub const fn fits(&self, has_stored_cursor: bool) -> bool {
+        !self.was_stored || has_stored_cursor
+    }
+
+    pub const fn note_stored(&mut self, has_stored_cursor: bool) {
+        self.was_stored |= has_stored_cursor;
+    }
 }
 
 impl Page {
-    /// Reads the records of Lockstep's brick after `from`. Without a place, they begin with a gap.
+    /// Whether the brick had no cursor.
+    pub(crate) const fn is_first(&self) -> bool {
+        self.next.synced_s.is_none()
+    }
+
+    /// Reads the records of Lockstep's brick after `from`. Without a cursor, they begin with a gap.
     ///
     /// # Errors
     /// If the brick's disk fails.
@@ -84,11 +107,15 @@ fn cursor_path(brick: &Path, session: Uuid) -> PathBuf {
 
 fn read_cursor(path: &Path) -> io::Result<Cursor> {
     let cursor: Cursor = serde_json::from_slice(&fs::read(path)?)?;
-    if cursor.version == VERSION { Ok(cursor) } else { Err(io::ErrorKind::InvalidData.into()) }
+    if cursor.version != VERSION {
+        let why = format!("it has version {}, not {VERSION}", cursor.version);
+        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    }
+    Ok(cursor)
 }
 
 impl Source<'_> {
-    /// The xattr of the brick's root in which GlusterFS keeps its place: seconds and nanoseconds, both big-endian.
+    /// The xattr of the brick's root in which GlusterFS keeps its cursor: seconds and nanoseconds, both big-endian.
     fn mark_name(&self, kind: &str) -> String {
         format!("trusted.glusterfs.{}.{}.{kind}", self.volumes[0], self.volumes[1])
     }
@@ -113,20 +140,29 @@ impl Source<'_> {
             (Err(error), Some(mark)) if error.kind() == io::ErrorKind::NotFound => {
                 Some(Cursor { synced_s: Some(mark), ..Cursor::new(mark) })
             }
-            (stored, _) => stored.ok(),
+            (Ok(cursor), _) => Some(cursor),
+            (Err(error), _) => {
+                if error.kind() != io::ErrorKind::NotFound {
+                    tracing::warn!(
+                        "cannot read the cursor of geo-replication in {}: {error}. The session compares the volumes",
+                        cursor_path(self.brick, self.session).display()
+                    );
+                }
+                None
+            }
         }
     }
 
-    fn has_stored_place(&self) -> io::Result<bool> {
+    fn has_stored_cursor(&self) -> io::Result<bool> {
         cursor_path(self.brick, self.session).try_exists()
     }
 
-    /// Whether a place may be one of this disk, and not of one that it has replaced.
+    /// Whether a cursor may be one of this disk, and not of one that it has replaced.
     pub fn may_have(&self, cursor: &Cursor) -> bool {
-        !cursor.was_stored || self.has_stored_place().unwrap_or(true)
+        cursor.fits(self.has_stored_cursor().unwrap_or(true))
     }
 
-    /// Reads the records after `from`, or else after the stored place.
+    /// Reads the records after `from`, or else after the stored cursor.
     ///
     /// # Errors
     /// If the brick's disk fails.
@@ -139,22 +175,22 @@ impl Source<'_> {
         let progress =
             changelog::read(self.brick, page.next.changelog, self.runs_glusterfs, &mut page.records)?;
         page.next.changelog = progress.next;
-        page.next.was_stored |= self.has_stored_place()?;
+        page.next.note_stored(self.has_stored_cursor()?);
         page.backlog_bytes = page.backlog_bytes.saturating_add(progress.backlog_bytes);
         page.read_until_s =
             progress.unread_since_s.unwrap_or(now_s).min(flushed_s).saturating_sub(FLUSH_DELAY_S);
         Ok(page)
     }
 
-    /// Stores a place whose records have been applied, and removes the segments that all `sessions` have passed.
+    /// Stores a cursor whose records have been applied, and removes the segments that all `sessions` have passed.
     ///
     /// # Errors
     /// If the brick's disk fails or is full.
     pub fn confirm(&self, cursor: &Cursor, sessions: &[Uuid]) -> io::Result<()> {
         let directory = self.brick.join(DIRECTORY);
-        let places =
+        let cursors =
             sessions.iter().map(|id| read_cursor(&cursor_path(self.brick, *id)).map_or(0, |it| it.journal.0));
-        let (oldest, segments) = (places.min().unwrap_or(0), directory.list()?);
+        let (oldest, segments) = (cursors.min().unwrap_or(0), directory.list()?);
         for (number, _) in segments.iter().rev().skip(1).filter(|(number, _)| *number < oldest) {
             // The brick may have removed it.
             let _ = fs::remove_file(directory.join(segment_name(*number)));

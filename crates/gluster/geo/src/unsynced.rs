@@ -1,7 +1,7 @@
 //! An xattr of the secondary's root that says since when its files may be torn.
 //!
 //! A copy gets the primary's size and mtime with each part of a change, so these do not prove equal contents while
-//! records are outstanding. The places on the bricks say since when that is so, but a later session does not have them.
+//! records are outstanding. The cursors on the bricks say since when that is so, but a later session does not have them.
 
 use gluster_client::{Errno, FileSystem};
 use gluster_format::rpc::Caller;

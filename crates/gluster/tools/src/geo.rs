@@ -1,5 +1,6 @@
 //! Parses and runs `volume geo-replication`, and the `system::` commands for its keys.
 
+mod copies;
 mod status;
 
 use gluster_api::geo::{CHECKPOINT, GeoCommand, Progress, Secondary, Session, SessionAction, settings};
@@ -115,7 +116,7 @@ fn create(
     let (pushes_keys, verifies) = (words == ["push-pem"], words != ["no-verify"]);
     if force || !verifies {
         gluster.confirm(&format!(
-            "Files of {secondary} that differ from the primary's will be overwritten, and those that the primary lacks moved to \
+            "{secondary} will be made equal to the primary. Files and versions that only it has will move to \
              /.lockstep-geo-kept. Do you want to continue?"
         ))?;
     }

@@ -1,13 +1,19 @@
 //! Geo-replication: the real journals and replicator, and a second volume whose bricks suffer the same faults.
 
 mod comparison;
+mod disasters;
 
 use std::io;
 use std::ops::Range;
+use std::rc::Rc;
 
-use gluster_client::{Errno, FileSystem, Graph};
+use gluster_client::{FileSystem, Graph};
 use gluster_format::journal::{DIRECTORY, segment_name, segment_number};
-use gluster_geo::{Cursor, Extras, Options, Page, Replicator, Round, Segments, Volumes};
+use gluster_geo::{
+    BrickPage, Contents, Cursor, Fault, Layout, Options, Pace, Page, Place, Primary, Protection, Replicator,
+    Round, Segments, Volumes,
+};
+use uuid::Uuid;
 
 use super::MS;
 use super::disk::{Disk, ROOT};
@@ -17,10 +23,15 @@ use super::world::World;
 use crate::rng::Rng;
 
 /// `GF_CLIENT_PID_GSYNCD`.
-pub const PID: i32 = -1;
+const PID: i32 = -1;
 
-/// The simulated disks keep no ctime. At this time a comparison takes every file for recently changed, as it would.
-const NOW_S: u64 = 0;
+/// The session's client also plays the applications that write after a failover, and gives their calls this pid.
+const APPLICATION_PID: i32 = 4242;
+
+/// The pid with which a call of the session's client arrives.
+pub const fn sent_pid(pid: i32) -> i32 {
+    if pid == APPLICATION_PID { pid } else { PID }
+}
 
 #[derive(Clone, Copy, Debug)]
 pub struct Secondary {
@@ -89,7 +100,20 @@ impl Segments for Disk {
     }
 }
 
+/// What a brick's server knows about its journal.
+#[derive(Default)]
+pub struct Records {
+    /// The session's stored cursor.
+    cursor: Option<Cursor>,
+    flushed_s: u64,
+}
+
 impl World {
+    /// A session's second is ten simulated milliseconds, so that its timers expire within a workload.
+    const fn session_time_s(&self) -> u64 {
+        self.now / (10 * MS)
+    }
+
     /// Stands in for the brick's timer, which would rarely expire within a workload.
     pub fn maybe_flush_journal(&mut self, brick: usize) {
         if self.shape.secondary.is_some() && self.rng.chance(15) {
@@ -97,90 +121,173 @@ impl World {
         }
     }
 
-    fn flush_journal(&self, brick: usize) {
-        self.servers[brick].brick.iter().for_each(|served| served.flush_journal());
+    fn flush_journal(&mut self, brick: usize) {
+        let now_s = self.session_time_s();
+        let server = &mut self.servers[brick];
+        if let Some(served) = &server.brick {
+            served.flush_journal();
+            server.records.flushed_s = now_s;
+        }
+    }
+
+    /// Does what `glusterd` does for a brick. The server of a stopped brick may not answer, and a cursor may not be stored.
+    fn read_page(&mut self, brick: usize, place: Place) -> Result<BrickPage, String> {
+        let now_s = self.session_time_s();
+        let server = &mut self.servers[brick];
+        if server.brick.is_none() && self.rng.chance(50) {
+            return Err("its server does not answer".into());
+        }
+        let stored = &mut server.records.cursor;
+        let cursor = place.cursor.filter(|cursor| cursor.fits(stored.is_some()));
+        let may_fail = self.injects_faults && !self.shape.faults.is_empty() && stored.is_some();
+        if cursor.is_some() && place.is_to_be_stored && !(may_fail && self.rng.chance(30)) {
+            stored.clone_from(&cursor);
+        }
+        let mut page =
+            Page::of_journal(&server.disk, cursor.or_else(|| stored.clone()), now_s).expect("a working disk");
+        page.next.note_stored(stored.is_some());
+        page.read_until_s = server.records.flushed_s;
+        Ok(BrickPage { page, is_running: server.brick.is_some() })
     }
 }
 
-/// One process of a session. A successor has only the places that are stored on the bricks.
+/// One of the two volumes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Site {
+    Near,
+    Far,
+}
+
+impl Site {
+    const fn other(self) -> Self {
+        match self {
+            Self::Near => Self::Far,
+            Self::Far => Self::Near,
+        }
+    }
+
+    fn bricks(self, shape: &Shape) -> Range<usize> {
+        match self {
+            Self::Near => 0..shape.bricks(),
+            Self::Far => shape.secondary_bricks(),
+        }
+    }
+
+    fn layout(self, shape: &Shape) -> Layout {
+        let bricks = self.bricks(shape);
+        let is_near = self == Self::Near;
+        Layout {
+            version: 0,
+            bricks: bricks.len(),
+            set_size: if is_near { shape.replicas() } else { shape.secondary.map_or(1, |it| it.replicas) },
+            arbiters: bricks.filter(|brick| is_near && shape.is_arbiter(*brick)).collect(),
+            data_bricks: (is_near && shape.is_dispersed())
+                .then(|| (shape.replicas() - shape.redundancy()) as u64),
+        }
+    }
+
+    fn identity(self) -> Primary {
+        Primary::new(Uuid::from_u128(self as u128 + 1), &format!("{self:?}"))
+    }
+
+    fn open(self, mount: &Mount) -> Rc<FileSystem> {
+        match self {
+            Self::Near => mount.volume(),
+            Self::Far => {
+                let graph = mount.world().shape.secondary_graph();
+                Rc::new(mount.open_volume(&graph).0)
+            }
+        }
+    }
+}
+
+/// One process of a session. A successor has only the cursors and the stamps.
 struct Session<'a> {
     mount: &'a Mount,
-    secondary: FileSystem,
+    from: Site,
+    primary: Rc<FileSystem>,
+    secondary: Rc<FileSystem>,
     replicator: Replicator,
-    places: Vec<Option<Cursor>>,
+    durable_bytes: u64,
+    checkpoint_s: Option<u64>,
 }
 
 impl<'a> Session<'a> {
-    fn new(mount: &'a Mount) -> Self {
+    fn new(mount: &'a Mount, from: Site) -> Self {
+        let durable_bytes = (2 * mount.world().shape.block_bytes).into();
+        Self {
+            mount,
+            from,
+            primary: from.open(mount),
+            secondary: from.other().open(mount),
+            replicator: Replicator::default(),
+            durable_bytes,
+            checkpoint_s: None,
+        }
+    }
+
+    fn flush_journals(&self) {
+        let mut world = self.mount.world();
+        self.from.bricks(&world.shape).for_each(|brick| world.flush_journal(brick));
+    }
+
+    async fn round(&mut self) -> Result<Pace, Fault> {
+        let mount = self.mount;
         let shape = mount.world().shape.clone();
-        let (secondary, _) = mount.open_volume(&shape.secondary_graph());
-        Self { mount, secondary, replicator: Replicator::default(), places: vec![None; shape.bricks()] }
-    }
-
-    /// Each page comes with its brick, and whether that runs. The server of a stopped brick may not answer.
-    fn read_pages(&self) -> Vec<(usize, Page, bool)> {
-        let world = &mut *self.mount.world();
-        let mut pages = Vec::new();
-        for (brick, place) in self.places.iter().enumerate() {
-            let server = &mut world.servers[brick];
-            if server.brick.is_some() || world.rng.chance(50) {
-                if place.is_some() && (server.cursor.is_none() || world.rng.chance(70)) {
-                    server.cursor.clone_from(place);
-                }
-                let page =
-                    Page::of_journal(&server.disk, place.clone().or_else(|| server.cursor.clone()), NOW_S);
-                pages.push((brick, page.expect("a working disk"), server.brick.is_some()));
-            }
-        }
-        pages
-    }
-
-    /// Returns whether nothing was left to do.
-    async fn round(&mut self) -> Result<bool, Errno> {
-        let (pages, primary, shape) =
-            (self.read_pages(), self.mount.volume(), self.mount.world().shape.clone());
-        let data_bricks = shape.is_dispersed().then(|| (shape.replicas() - shape.redundancy()) as u64);
-        let all = || pages.iter().map(|(brick, page, _)| (*brick, page));
-        let batch = self.replicator.take_in(all(), data_bricks);
-        let first_places = self.replicator.first_places(all());
-        if !first_places.is_empty() {
-            first_places.into_iter().for_each(|(brick, cursor)| self.places[brick] = Some(cursor));
-            return Ok(false);
-        }
+        let now_s = || mount.world().session_time_s();
+        let layout = self.from.layout(&shape);
+        let places = self.replicator.places(&layout, now_s());
+        let pages =
+            self.from.bricks(&shape).zip(places).map(|(brick, place)| mount.world().read_page(brick, place));
+        let taken = self.replicator.take_in(&layout, pages.collect());
+        let Some(work) = taken.map_err(|unread| Fault::Failed(unread.why))? else { return Ok(Pace::Busy) };
         let round = Round {
-            volumes: Volumes { primary: &primary, secondary: &self.secondary },
+            volumes: Volumes { primary: &self.primary, secondary: &self.secondary },
             options: Options {
                 jobs: 3,
                 ignores_deletes: false,
                 copies_xattrs: true,
                 copies_acls: true,
-                durable_bytes: (2 * shape.block_bytes).into(),
                 has_shards: shape.shard_bytes.is_some(),
+                durable_bytes: self.durable_bytes,
+                // The simulated disks keep no times, so every file counts as recently changed.
+                clock_skew_s: u64::MAX,
             },
-            extras: Extras::Removed,
+            session: Uuid::nil(),
+            primary: &self.from.identity(),
+            unstamped: Contents::Empty,
+            protection: Protection::Absent,
+            checkpoint_s: self.checkpoint_s,
+            now_s: &now_s,
             is_cancelled: &|| false,
         };
-        self.mount.world().note(|| format!("== a round of geo-replication: {batch:?}"));
-        self.replicator.retry(round).await?;
-        let has_backlog = pages.iter().any(|(_, page, _)| page.backlog_bytes > 0);
-        let applied = self.replicator.apply(round, batch, (!has_backlog).then_some(NOW_S)).await?;
-        for (brick, page, is_running) in pages {
-            self.places[brick] = Some(self.replicator.place_after(page, is_running));
+        mount.world().note(|| format!("== a round of geo-replication: {:?}", work.counts()));
+        let outcome = self.replicator.apply(round, work).await;
+        mount.world().note(|| format!("== the round ends with {outcome:?}: {:?}", self.replicator.report()));
+        if outcome.is_err() {
+            self.replicator.rewind();
         }
-        applied.cleared.and(applied.compared).map(|_| applied.is_idle)
+        outcome
+    }
+
+    /// Or a successor would repeat records, and so cover up what this process has missed.
+    fn store_cursors(&mut self) {
+        let mut world = self.mount.world();
+        let layout = self.from.layout(&world.shape);
+        let places = self.replicator.places(&layout, world.session_time_s());
+        for (brick, place) in self.from.bricks(&world.shape).zip(places) {
+            let stored = &mut world.servers[brick].records.cursor;
+            *stored = place.cursor.or(stored.take());
+        }
     }
 }
 
 pub async fn replicate_meanwhile(mount: &Mount) {
-    let mut session = Session::new(mount);
+    let mut session = Session::new(mount, Site::Near);
     while mount.world().steps_left > 0 {
-        if session.round().await.is_err() {
-            session.replicator.rewind();
-        }
+        let outcome = session.round().await;
+        assert!(matches!(outcome, Ok(_) | Err(Fault::Failed(_))), "the session halts: {outcome:?}");
         mount.pause_for_rebalance(12 * MS).await;
     }
-    // Or the final rounds would repeat records, and so cover up what these rounds have missed.
-    for (server, place) in mount.world().servers.iter_mut().zip(session.places) {
-        server.cursor = place.or(server.cursor.take());
-    }
+    session.store_cursors();
 }

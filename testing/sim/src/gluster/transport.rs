@@ -70,7 +70,8 @@ impl World {
         arguments.extend(payload);
         self.serial += 1;
         waiting.push(Waiter { xid: self.serial, sender, sent, scope: Scope::current() });
-        let pid = if *client == self.shape.replicator() { super::geo::PID } else { caller.pid };
+        let pid =
+            if *client == self.shape.replicator() { super::geo::sent_pid(caller.pid) } else { caller.pid };
         let caller =
             Caller { lock_owner: caller.lock_owner.to_vec().into(), groups: Vec::new(), pid, ..*caller };
         self.send(

@@ -20,7 +20,6 @@ use gluster_format::program::Fop;
 use gluster_format::rpc::Caller;
 use gluster_format::write_delegation::GRACE_MIN;
 use gluster_format::xdr::{Reader, Xdr};
-use gluster_geo::Cursor;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::disk::{Disk, Space};
@@ -138,8 +137,7 @@ const LANDFILL_INTERVAL: u64 = gluster_brick::LANDFILL_INTERVAL.as_millis() as u
 pub struct Server {
     pub disk: Disk,
     pub brick: Option<Arc<Brick>>,
-    /// The stored place of geo-replication in the brick's journal.
-    pub cursor: Option<Cursor>,
+    pub records: super::geo::Records,
     /// The brick is not part of the volume at the moment, and does not start.
     pub is_stopped: bool,
 }
@@ -502,7 +500,7 @@ impl World {
         let contention_interval = Some(Duration::ZERO);
         let is_arbiter = self.shape.is_arbiter(brick);
         let bitrot = (self.shape.has_bitrot && !is_arbiter).then_some(super::bitrot::POLICY);
-        let keeps_journal = self.shape.secondary.is_some() && brick < self.shape.servers();
+        let keeps_journal = self.shape.secondary.is_some();
         let policy = Policy { is_arbiter, bitrot, keeps_journal, contention_interval, ..Policy::default() };
         let server = &mut self.servers[brick];
         let served = Brick::open_on(server.disk.mount(), options, policy).expect("a brick starts");

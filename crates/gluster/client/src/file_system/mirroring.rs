@@ -53,6 +53,16 @@ impl FileSystem {
         Ok(found)
     }
 
+    /// Reads an xattr that applications cannot read, such as a quota limit.
+    pub async fn stored_xattr(&self, caller: &Caller<'_>, inode: &Inode, name: &[u8]) -> Result<Vec<u8>> {
+        self.volume.metadata().stored_xattr(caller, inode, name).await
+    }
+
+    /// Each brick's own value of an xattr of the root, by subvolume.
+    pub async fn root_xattr_by_brick(&self, name: &[u8]) -> Vec<Vec<Result<Vec<u8>>>> {
+        self.volume.metadata().root_xattr_by_brick(name).await
+    }
+
     /// Whether this is a hidden directory in which self-heal keeps inodes. Only some subvolumes have it.
     pub fn belongs_to_self_heal(&self, gfid: Gfid) -> bool {
         self.volume.directories().belongs_to_self_heal(gfid)

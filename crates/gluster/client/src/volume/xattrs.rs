@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::{join, join_all};
+use gluster_format::ROOT;
 use gluster_format::brick::FENCED;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Attributes, GetXattr, RemoveXattr, Request, SetXattr, Stat, Values};
@@ -14,6 +15,7 @@ use super::migration::attributes_in;
 use super::split_brain::is_split_brain_command;
 use super::{CTIME, Metadata};
 use crate::errno::optional;
+use crate::healer_client::HealerClient;
 use crate::keys::DIRTY;
 use crate::replicate::{HeldLocks, TransactionType};
 use crate::{Errno, Inode, RawReply, Result};
@@ -194,6 +196,20 @@ impl Metadata<'_> {
         let answer = self.read_xattrs(caller, inode, inode.subvolume(), name).await?;
         let values = answer.body::<Values<'_>>()?.values;
         values.get(name).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::NODATA)
+    }
+
+    /// Reads an xattr of the root from each brick, by subvolume. Takes no lock and repairs nothing.
+    pub async fn root_xattr_by_brick(self, name: &[u8]) -> Vec<Vec<Result<Vec<u8>>>> {
+        let read = async |brick: usize| {
+            let name_bytes = name.len() as u32;
+            let request = GetXattr { gfid: ROOT, name_bytes, name: name.into(), ..GetXattr::default() };
+            let answer =
+                HealerClient::new(&self.volume.transport, brick).call(Request::GetXattr(request)).await?;
+            let values = answer.body::<Values<'_>>()?.values;
+            values.get(name).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::NODATA)
+        };
+        let sets = self.subvolumes.iter().map(|set| join_all(set.brick_numbers().into_iter().map(&read)));
+        join_all(sets).await
     }
 
     /// Like [`Self::set_xattr`], also for an internal xattr.

@@ -4,12 +4,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use gluster_client::{Allocation, Errno, Handle, Inode, Payload};
+use gluster_client::{Allocation, Errno, FileSystem, Handle, Inode, Payload};
 use gluster_format::iatt::Iatt;
-use gluster_format::open_flags::OpenFlags;
+use gluster_format::open_flags::O_RDONLY;
 use gluster_format::rpc::Caller;
 
-use super::{Mirror, Result};
+use super::Mirror;
+use super::metadata::Xattrs;
+use crate::error::{During, Result, Step};
+use crate::volumes::Found;
 
 const BLOCK_BYTES: u64 = 1 << 20;
 
@@ -19,8 +22,41 @@ const WINDOW: usize = 4;
 /// A run of zeros this long becomes a hole.
 const HOLE_BYTES: usize = 64 << 10;
 
+/// How much of a range is compared first.
+const PROBE_BYTES: u64 = 4 << 10;
+
+/// What an inode of the secondary is made equal to.
+pub struct Original<'a> {
+    pub volume: &'a FileSystem,
+    pub inode: Arc<Inode>,
+    pub attributes: Iatt,
+    pub xattrs: Xattrs,
+}
+
+impl Original<'_> {
+    async fn open(&self) -> Result<Arc<Handle>, Errno> {
+        self.volume.open(&Caller::default(), Arc::clone(&self.inode), O_RDONLY).await
+    }
+}
+
+/// The parts of a file that must be copied.
+pub struct Changes {
+    /// They are sorted, and lie below `rest`.
+    pub ranges: Vec<Range<u64>>,
+    /// All from this offset on.
+    pub rest: u64,
+}
+
+impl Changes {
+    pub fn up_to(&self, end: u64) -> impl Iterator<Item = Range<u64>> {
+        let all = self.ranges.iter().cloned().chain(std::iter::once(self.rest..end));
+        all.map(move |range| range.start..range.end.min(end)).filter(|range| !range.is_empty())
+    }
+}
+
 struct Transfer<'a> {
     mirror: &'a Mirror<'a>,
+    source: &'a FileSystem,
     from: &'a Handle,
     to: &'a Handle,
     /// Beyond it, the copy has nothing that must be overwritten.
@@ -40,7 +76,7 @@ impl Transfer<'_> {
         if !has_holes {
             return start;
         }
-        match self.mirror.volumes.primary.seek(&Caller::default(), self.from, start, false).await {
+        match self.source.seek(&Caller::default(), self.from, start, false).await {
             Err(Errno::NXIO) => u64::MAX,
             data => data.unwrap_or(start).max(start),
         }
@@ -48,9 +84,7 @@ impl Transfer<'_> {
 
     async fn copy_sparse(&self, range: Range<u64>) -> Result<()> {
         let seek = async |offset: u64, finds_hole: bool| match self
-            .mirror
-            .volumes
-            .primary
+            .source
             .seek(&Caller::default(), self.from, offset, finds_hole)
             .await
         {
@@ -71,7 +105,7 @@ impl Transfer<'_> {
     async fn copy_dense(&self, range: Range<u64>) -> Result<()> {
         let mut blocks = blocks(range).peekable();
         while blocks.peek().is_some() {
-            self.mirror.check_running()?;
+            self.mirror.watch.check().await?;
             join_all(blocks.by_ref().take(WINDOW).map(|block| self.copy_block(block)))
                 .await
                 .into_iter()
@@ -82,13 +116,7 @@ impl Transfer<'_> {
 
     /// The file may have become shorter. The record of that follows.
     async fn copy_block(&self, block: Range<u64>) -> Result<()> {
-        let read = self
-            .mirror
-            .volumes
-            .primary
-            .read(&Caller::default(), self.from, block.start, (block.end - block.start) as u32)
-            .await?;
-        let bytes = read.bytes();
+        let bytes = self.mirror.read_block(self.source, self.from, &block).await?;
         let is_zero: Vec<bool> = bytes.chunks(HOLE_BYTES).map(|part| part == &[0; HOLE_BYTES][..]).collect();
         let mut start: usize = 0;
         for run in is_zero.chunk_by(|a, b| a == b) {
@@ -110,6 +138,7 @@ impl Transfer<'_> {
             .write(&Caller::default(), self.to, offset, Payload::within(bytes, None))
             .await
             .map(drop)
+            .during(Step::Write)
     }
 
     async fn clear(&self, range: Range<u64>) -> Result<()> {
@@ -126,10 +155,10 @@ impl Transfer<'_> {
             .await
         {
             Err(Errno::OPNOTSUPP) => {}
-            punched => return punched,
+            punched => return punched.during(Step::Write),
         }
         for block in blocks(range) {
-            self.mirror.check_running()?;
+            self.mirror.watch.check().await?;
             self.write(block.start, &vec![0; (block.end - block.start) as usize]).await?;
         }
         Ok(())
@@ -137,47 +166,94 @@ impl Transfer<'_> {
 }
 
 impl Mirror<'_> {
-    /// Gives `to` these ranges, all from the offset `rest` on, and the size of `model`, durably.
+    /// Gives `to`, whose attributes are `found`, the changes and the size of the original, durably.
     pub(super) async fn copy_contents(
         &self,
-        original: &Arc<Inode>,
-        model: &Iatt,
+        original: &Original<'_>,
         to: &Handle,
-        old_size: u64,
-        (ranges, rest): (&[Range<u64>], u64),
+        found: &Iatt,
+        changes: &Changes,
     ) -> Result<()> {
-        let (volumes, caller) = (self.volumes, &Caller::default());
-        let from = volumes.primary.open(caller, Arc::clone(original), OpenFlags::default()).await?;
-        let (transfer, has_holes) = (
-            Transfer { mirror: self, from: &from, to, old_size },
-            model.blocks.saturating_mul(512) < model.size,
-        );
+        let secondary = self.volumes.secondary;
+        let caller = &Caller::default();
+        let model = &original.attributes;
+        let read_step = self.read_step(original.volume);
+        let from = original.open().await.during(read_step)?;
+        let transfer =
+            Transfer { mirror: self, source: original.volume, from: &from, to, old_size: found.size };
+        let has_holes = model.blocks.saturating_mul(512) < model.size;
         let durable_bytes = self.options.durable_bytes.max(1);
         let copy = async |range: Range<u64>| {
             if has_holes { transfer.copy_sparse(range).await } else { transfer.copy_dense(range).await }
         };
         let copied = async {
             let mut unsynced_bytes = 0;
-            for mut range in ranges.iter().cloned().chain(std::iter::once(rest..model.size)) {
+            for mut range in changes.up_to(model.size) {
                 while !range.is_empty() {
                     let data = transfer.next_data(range.start, has_holes).await.min(range.end);
                     let end = data.saturating_add(durable_bytes - unsynced_bytes).min(range.end);
                     copy(std::mem::replace(&mut range.start, end)..end).await?;
                     unsynced_bytes += end - data;
-                    if unsynced_bytes == durable_bytes && end < model.size {
-                        volumes.secondary.fsync(caller, to, true).await?;
-                        self.partial_copies.advance(model.gfid, end, end > rest);
+                    // A duplicate under another gfid is not resumed.
+                    if unsynced_bytes == durable_bytes && end < model.size && found.gfid == model.gfid {
+                        secondary.fsync(caller, to, true).await.during(Step::Write)?;
+                        self.memory.partial_copies.advance(model.gfid, end, end > changes.rest);
                     }
                     unsynced_bytes %= durable_bytes;
                 }
             }
-            if model.size != old_size {
-                volumes.secondary.truncate_open(caller, to, model.size).await?;
+            if model.size != found.size {
+                secondary.truncate_open(caller, to, model.size).await.during(Step::Write)?;
             }
-            volumes.secondary.fsync(caller, to, true).await
+            secondary.fsync(caller, to, true).await.during(Step::Write)
         };
         let copied = copied.await;
-        volumes.primary.release(&from).await;
+        original.volume.release(&from).await;
         copied
+    }
+
+    fn read_step(&self, volume: &FileSystem) -> Step {
+        if std::ptr::eq(volume, self.volumes.primary) { Step::ReadPrimary } else { Step::ReadSecondary }
+    }
+
+    async fn read_block(&self, volume: &FileSystem, file: &Handle, block: &Range<u64>) -> Result<Vec<u8>> {
+        let read = volume.read(&Caller::default(), file, block.start, (block.end - block.start) as u32).await;
+        Ok(read.during(self.read_step(volume))?.bytes().to_vec())
+    }
+
+    /// Whether the changes would alter any byte that the copy has.
+    pub(super) async fn differs(
+        &self,
+        original: &Original<'_>,
+        (copy, found): &Found,
+        changes: &Changes,
+    ) -> Result<bool> {
+        let secondary = self.volumes.secondary;
+        let compare = async |from: &Handle, to: &Handle| {
+            for range in changes.up_to(found.size) {
+                // Most rewritten files differ at their beginning.
+                let probe_end = range.end.min(range.start.saturating_add(PROBE_BYTES));
+                for block in blocks(range.start..probe_end).chain(blocks(probe_end..range.end)) {
+                    self.watch.check().await?;
+                    if self.read_block(original.volume, from, &block).await?
+                        != self.read_block(secondary, to, &block).await?
+                    {
+                        return Ok(true);
+                    }
+                }
+            }
+            Ok(false)
+        };
+        let from = original.open().await.during(Step::ReadPrimary)?;
+        let differs = match secondary.open(&Caller::default(), Arc::clone(copy), O_RDONLY).await {
+            Ok(to) => {
+                let differs = compare(&from, &to).await;
+                secondary.release(&to).await;
+                differs
+            }
+            Err(errno) => Err(errno).during(Step::ReadSecondary),
+        };
+        original.volume.release(&from).await;
+        differs
     }
 }

@@ -1,180 +1,139 @@
-//! Makes an inode's contents, attributes and xattrs equal on both volumes.
+//! Makes an inode's contents and metadata equal on both volumes.
 //!
-//! *Invariant:* a file gets its permissions only once its contents are durable. One without any is therefore copied
+//! *Invariant:* a new file gets its permissions only once its contents are durable. One without any is therefore copied
 //! whole, whatever has interrupted an earlier attempt.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use gluster_client::{Errno, FileSystem, Handle, Inode, SetAttributes};
+use gluster_client::Inode;
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::O_RDWR;
 use gluster_format::rpc::Caller;
-use rustix::fs::FileType;
 
-use super::{Mirror, Result};
-use crate::unsynced::XATTR_PREFIX;
+use super::Mirror;
+use super::contents::{Changes, Original};
+use super::metadata::{is_file, permissions};
+use crate::error::{During, Result, Step};
+use crate::volumes::Found;
 
-const PERMISSIONS: u32 = 0o7777;
-
-/// The mode bits that mark a file while a rebalance moves it.
-const MIGRATING: u32 = 0o3000;
-
-/// Clients set ctimes by their own clocks.
-const CLOCK_SKEW_S: u64 = 60;
-
-/// Smaller files are cheaper to copy again than to remember.
-const REMEMBERED_BYTES_MIN: u64 = 1 << 20;
-const REMEMBERED_MAX: usize = 1 << 20;
-
-fn is_file(found: &Iatt) -> bool {
-    FileType::from_raw_mode(found.mode).is_file()
-}
-
-fn permissions(found: &Iatt) -> u32 {
-    let is_migrating = is_file(found) && found.mode & MIGRATING == MIGRATING;
-    found.mode & PERMISSIONS & !(if is_migrating { MIGRATING } else { 0 })
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Mirrored {
+    Equal,
+    /// The primary no longer has the inode.
+    Gone,
+    /// The secondary lacks the inode. It is copied whole when it gets a name.
+    Missing,
 }
 
 impl Mirror<'_> {
-    pub(super) async fn mirror_inode(&self, gfid: Gfid, ranges: &[Range<u64>]) -> Result<()> {
-        let (volumes, caller) = (self.volumes, &Caller::default());
-        // An inode that the secondary lacks is copied whole when it gets a name.
-        let Some((original, model)) = volumes.describe(volumes.primary, gfid).await? else { return Ok(()) };
-        let Some((copy, found)) = volumes.describe(volumes.secondary, gfid).await? else { return Ok(()) };
-        if !is_file(&model) {
-            self.copy_metadata(&original, &model, &copy, &found, false).await?;
-            return if copy.is_directory() { volumes.secondary.sync_directory(&copy).await } else { Ok(()) };
-        }
-        let resumed = self.partial_copies.offset(gfid).map(|offset| offset.min(found.size));
-        let unknown = resumed.or_else(|| self.has_unknown_contents(&model, &found).then_some(0));
-        // Bricks do not note where an append has landed.
-        let (mut ranges, rest) = (ranges.to_vec(), unknown.unwrap_or(found.size));
-        ranges.retain_mut(|range| {
-            range.end = range.end.min(rest).min(model.size);
-            !range.is_empty()
-        });
-        let has_new_data = !ranges.is_empty() || rest < model.size || model.size != found.size;
-        let open = async || volumes.secondary.open(caller, Arc::clone(&copy), O_RDWR).await;
-        let mut file: Option<Arc<Handle>> = None;
-        let copied = async {
-            if has_new_data {
-                let file = file.insert(open().await?);
-                self.copy_contents(&original, &model, file, found.size, (&ranges, rest)).await?;
-            }
-            if self.copy_metadata(&original, &model, &copy, &found, has_new_data).await? {
-                let opened = match file.take() {
-                    Some(opened) => opened,
-                    None => open().await?,
-                };
-                volumes.secondary.fsync(caller, file.insert(opened), false).await?;
-            }
-            Ok(())
+    pub(super) async fn mirror_inode(&self, gfid: Gfid, ranges: &[Range<u64>]) -> Result<Mirrored> {
+        let volumes = self.volumes;
+        let Some((inode, model)) = volumes.describe(volumes.primary, gfid).await.during(Step::ReadPrimary)?
+        else {
+            return Ok(Mirrored::Gone);
         };
-        let copied: Result<()> = copied.await;
-        if let Some(file) = file {
-            volumes.secondary.release(&file).await;
+        let Some(copy) = volumes.describe(volumes.secondary, gfid).await.during(Step::ReadSecondary)? else {
+            return Ok(Mirrored::Missing);
+        };
+        // The file may be deleted while its contents are copied, and can then be read only through a descriptor.
+        let xattrs = self.xattrs(volumes.primary, &inode, &model).await.during(Step::ReadPrimary)?;
+        let original = Original { volume: volumes.primary, inode, attributes: model, xattrs };
+        if is_file(&original.attributes) {
+            Box::pin(self.mirror_file(&original, &copy, ranges)).await?;
+            return Ok(Mirrored::Equal);
         }
-        if copied.is_ok() {
-            self.partial_copies.forget(gfid);
+        self.copy_metadata(&original, &copy, false).await.during(Step::SetAttributes)?;
+        if copy.0.is_directory() {
+            volumes.secondary.sync_directory(&copy.0).await.during(Step::Write)?;
         }
-        if let Some(comparison) =
-            self.comparison.filter(|_| copied.is_ok() && model.size >= REMEMBERED_BYTES_MIN)
-        {
-            let mut known = comparison.copied.borrow_mut();
-            if known.len() < REMEMBERED_MAX {
-                known.insert(gfid);
-            }
+        Ok(Mirrored::Equal)
+    }
+
+    async fn mirror_file(&self, original: &Original<'_>, copy: &Found, ranges: &[Range<u64>]) -> Result<()> {
+        let model = &original.attributes;
+        let mut changes = self.changes(model, &copy.1, ranges);
+        let has_new_data =
+            !changes.ranges.is_empty() || changes.rest < model.size || model.size != copy.1.size;
+        let stand_in = Box::pin(self.prepare_overwriting(original, copy, &mut changes)).await?;
+        self.write_file(original, copy, has_new_data.then_some(&changes)).await?;
+        self.memory.partial_copies.forget(model.gfid);
+        if let Some(stand_in) = stand_in {
+            self.dismiss(stand_in).await.during(Step::Replace)?;
         }
-        copied
+        if let Some(comparison) = self.comparison {
+            comparison.note_copied(model);
+        }
+        Ok(())
+    }
+
+    /// The parts of the copy that may differ.
+    fn changes(&self, model: &Iatt, found: &Iatt, recorded: &[Range<u64>]) -> Changes {
+        let rest = match self.memory.partial_copies.offset(model.gfid) {
+            Some(resumed) => resumed.min(found.size),
+            None if self.has_unknown_contents(model, found) => 0,
+            // Bricks do not note where an append has landed.
+            None => found.size,
+        };
+        let clipped = recorded.iter().map(|range| range.start..range.end.min(rest).min(model.size));
+        Changes { ranges: clipped.filter(|range| !range.is_empty()).collect(), rest }
     }
 
     fn has_unknown_contents(&self, model: &Iatt, found: &Iatt) -> bool {
+        if permissions(found) == 0 {
+            return true;
+        }
         // Old versions of rsync have copied whole seconds.
         let has_same_time = model.mtime == found.mtime && [0, model.mtime_nsec].contains(&found.mtime_nsec);
-        found.mode & PERMISSIONS == 0
-            || self.comparison.filter(|it| !it.copied.borrow().contains(&model.gfid)).is_some_and(
-                |comparison| {
-                    let is_recent =
-                        |since_s: u64| (model.ctime.max(0) as u64).saturating_add(CLOCK_SKEW_S) >= since_s;
-                    model.size != found.size
-                        || !has_same_time
-                        || comparison.suspect_since_s.is_some_and(is_recent)
-                },
-            )
+        if self.is_unaccounted(found) && !has_same_time {
+            return true;
+        }
+        let Some(comparison) = self.comparison else { return false };
+        let may_differ = model.size != found.size
+            || !has_same_time
+            || comparison.is_suspect(model, self.options.clock_skew_s);
+        may_differ && !comparison.is_copied(model.gfid)
     }
 
-    /// Returns whether it has changed anything. Writing has cleared set-ID bits and changed the times.
-    async fn copy_metadata(
+    /// Gives a file of the secondary these changes of its contents and then the original's metadata, durably.
+    pub(super) async fn write_file(
         &self,
-        original: &Inode,
-        model: &Iatt,
-        copy: &Arc<Inode>,
-        found: &Iatt,
-        is_written: bool,
-    ) -> Result<bool> {
-        let (secondary, caller) = (self.volumes.secondary, &Caller::default());
-        let mut has_changed = is_written;
-        if (model.uid, model.gid) != (found.uid, found.gid) {
-            let owner =
-                SetAttributes { uid: Some(model.uid), gid: Some(model.gid), ..SetAttributes::default() };
-            secondary.set_attributes(caller, copy, &owner).await?;
-            has_changed = true;
-        }
-        let (wanted, present) = (
-            self.xattrs(self.volumes.primary, original, model).await?,
-            self.xattrs(secondary, copy, model).await?,
-        );
-        for name in wanted.keys().chain(present.keys().filter(|name| !wanted.contains_key(*name))) {
-            if wanted.get(name) != present.get(name) {
-                secondary.copy_xattr(caller, copy, name, wanted.get(name).map(Vec::as_slice)).await?;
-                has_changed = true;
-            }
-        }
-        has_changed |= permissions(model) != permissions(found)
-            || (model.mtime, model.mtime_nsec) != (found.mtime, found.mtime_nsec);
-        if has_changed {
-            let mode = (!FileType::from_raw_mode(model.mode).is_symlink()).then(|| permissions(model));
-            let (atime, mtime) =
-                (Some((model.atime, model.atime_nsec)), Some((model.mtime, model.mtime_nsec)));
-            secondary
-                .set_attributes(caller, copy, &SetAttributes { mode, atime, mtime, uid: None, gid: None })
-                .await?;
-        }
-        Ok(has_changed)
-    }
-
-    async fn xattrs(
-        &self,
-        volume: &FileSystem,
-        inode: &Inode,
-        model: &Iatt,
-    ) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+        original: &Original<'_>,
+        copy: &Found,
+        changes: Option<&Changes>,
+    ) -> Result<()> {
+        let secondary = self.volumes.secondary;
         let caller = &Caller::default();
-        let mut all = match volume.xattrs(caller, inode, b"").await {
-            Err(Errno::NODATA) => Vec::new(),
-            listed => listed?,
+        let open = async |inode: &Arc<Inode>| {
+            secondary.open(caller, Arc::clone(inode), O_RDWR).await.during(Step::Write)
         };
-        all.retain(|(name, _)| match name {
-            _ if name.starts_with(b"system.posix_acl_") => self.options.copies_acls,
-            _ if name.starts_with(XATTR_PREFIX) => false,
-            // The bricks' own file systems and translators set these.
-            _ if name == b"security.selinux"
-                || name.starts_with(b"trusted.SGI_")
-                || name.starts_with(b"trusted.bit-rot.") =>
-            {
-                false
+        let file = match changes {
+            Some(_) => open(&copy.0).await?,
+            None if self.copy_metadata(original, copy, false).await.during(Step::SetAttributes)? => {
+                open(&copy.0).await?
             }
-            _ => {
-                self.options.copies_xattrs
-                    && [&b"user."[..], b"security.", b"trusted."].iter().any(|it| name.starts_with(it))
+            None => return Ok(()),
+        };
+        let written = async {
+            if let Some(changes) = changes {
+                self.copy_contents(original, &file, &copy.1, changes).await?;
+                self.copy_metadata(original, copy, true).await.during(Step::SetAttributes)?;
             }
-        });
-        if self.options.has_shards && is_file(model) {
-            all.extend(volume.shard_xattrs(caller, inode).await?);
+            secondary.fsync(caller, &file, false).await.during(Step::Write)
+        };
+        let written = written.await;
+        secondary.release(&file).await;
+        written
+    }
+
+    pub(super) fn witness(&self, inode: Gfid, has_been_kept: bool) {
+        if let Some(comparison) = self.comparison {
+            comparison.witness(inode, has_been_kept);
         }
-        Ok(all.into_iter().collect())
+    }
+
+    pub(super) fn is_witnessed(&self, inode: Gfid) -> bool {
+        self.comparison.is_some_and(|comparison| comparison.is_witnessed(inode))
     }
 }

@@ -1,231 +1,304 @@
 //! Makes a name of the secondary lead to the gfid that it has on the primary.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use gluster_client::{Errno, FileSystem, Inode, SetAttributes};
-use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, INTERNAL_DIR, TRASH_GFID};
+use gluster_client::{Errno, Inode, SetAttributes};
 use gluster_format::iatt::Iatt;
-use gluster_format::quota::ANCESTRY_PATH;
 use gluster_format::rpc::Caller;
-use gluster_format::{Gfid, ROOT, shard};
+use gluster_format::{Gfid, shard};
 use rustix::fs::FileType;
 
-use super::removal::{IfDeleted, KEPT, PARKED};
-use super::{Mirror, Outcome, Result, Volumes};
+use super::replacement::Replacement;
+use super::{Mirror, Origin};
+use crate::batch::Entry;
+use crate::decision::Occasion;
+use crate::error::{During, Result, Step};
+use crate::paths::{is_private, is_private_directory, paths_of};
+use crate::volumes::Found;
 
-/// The inodes whose attributes and contents must be looked at afterwards.
-pub type Touched = RefCell<BTreeSet<Gfid>>;
-
-type Entry = (Gfid, Vec<u8>);
-
-/// A directory on the primary and on the secondary.
-type Pair = [Arc<Inode>; 2];
-
-/// What a name leads to on the primary and on the secondary.
-type Meanings = [Option<(Arc<Inode>, Iatt)>; 2];
-
-/// Each volume keeps these for itself.
-fn is_private((parent, name): &Entry) -> bool {
-    let is_reserved = [INTERNAL_DIR.as_bytes(), KEPT, PARKED].contains(&&name[..])
-        || name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes());
-    matches!(&name[..], b"" | b"." | b"..")
-        || name.contains(&b'/')
-        || *parent == ROOT && is_reserved
-        || is_private_directory(*parent)
+/// A directory on both volumes.
+#[derive(Clone)]
+pub struct Pair {
+    pub primary: Arc<Inode>,
+    pub secondary: Arc<Inode>,
 }
 
-fn is_private_directory(gfid: Gfid) -> bool {
-    [TRASH_GFID, shard::MARKER_DIRECTORY].contains(&gfid)
+/// A name in a directory that both volumes have.
+pub struct Name {
+    pub parent: Pair,
+    pub entry: Entry,
 }
 
-fn gfids(meanings: &Meanings) -> [Option<Gfid>; 2] {
-    meanings.each_ref().map(|found| found.as_ref().map(|(inode, _)| inode.gfid))
+/// What a name leads to.
+struct Meanings {
+    wanted: Option<Found>,
+    present: Option<Found>,
 }
 
-async fn path_of(volume: &FileSystem, directory: &Inode) -> Result<Vec<Vec<u8>>> {
-    let found = volume.xattrs(&Caller::default(), directory, ANCESTRY_PATH.as_bytes()).await?;
-    let (_, path) = found.first().ok_or(Errno::NODATA)?;
-    Ok(path
-        .split(|byte| matches!(byte, b'/' | 0))
-        .filter(|name| !name.is_empty())
-        .map(<[u8]>::to_vec)
-        .collect())
+impl Meanings {
+    fn gfids(&self) -> [Option<Gfid>; 2] {
+        [&self.wanted, &self.present].map(|found| found.as_ref().map(|(inode, _)| inode.gfid))
+    }
+
+    fn is_private(&self) -> bool {
+        self.gfids().into_iter().flatten().any(is_private_directory)
+    }
+
+    fn has_directory(&self) -> bool {
+        self.wanted.iter().chain(&self.present).any(|(inode, _)| inode.is_directory())
+    }
+}
+
+/// The changes of names that wait for the contents of the batch's files.
+#[derive(Default)]
+pub struct Postponed {
+    pub replacements: Vec<Replacement>,
+    /// The names that the primary lacks, by their files. Directories are under `None`.
+    pub removals: BTreeMap<Option<Gfid>, Vec<Name>>,
+}
+
+impl Postponed {
+    pub fn directories(&self) -> BTreeSet<Gfid> {
+        let replaced = self.replacements.iter().map(|replacement| &replacement.name);
+        replaced.chain(self.removals.values().flatten()).map(|name| name.entry.0).collect()
+    }
+}
+
+/// The names that need a new inode.
+#[derive(Default)]
+struct Additions {
+    /// Those that lead to a directory on either volume.
+    directories: Vec<Name>,
+    /// The others by their files on the primary, each with the file that it replaces.
+    files: BTreeMap<Gfid, Vec<(Name, Found, Option<Gfid>)>>,
 }
 
 impl Mirror<'_> {
-    pub(super) async fn mirror_names(
-        &self,
-        entries: &BTreeSet<Entry>,
-        touched: &Touched,
-        outcome: &mut Outcome,
-    ) -> Result<()> {
-        let (private, entries): (Vec<&Entry>, Vec<&Entry>) =
-            entries.iter().partition(|entry| is_private(entry));
-        outcome.has_met_private |= private.iter().any(|(parent, _)| *parent != shard::MARKER_DIRECTORY);
-        let parents =
-            self.find_parents(entries.iter().map(|(parent, _)| *parent).collect(), touched, outcome).await?;
-        let pair =
-            |(parent, _): &Entry| parents.get(parent).ok_or(Errno::STALE)?.as_ref().map_err(|errno| *errno);
-        // A directory that is gone is removed through its own name.
-        let entries = entries.into_iter().filter(|(parent, _)| parents.contains_key(parent));
-        let mut failures: Vec<(&Entry, Errno)> = Vec::new();
-        // A new name comes before the removal of the old one, so that a rename copies nothing.
-        let (mut directories, mut files, mut absent) =
-            (Vec::new(), BTreeMap::<Gfid, Vec<&Entry>>::new(), Vec::new());
-        for (entry, meanings) in
-            self.each(entries, async |entry| self.meanings(pair(entry)?, &entry.1).await).await?
-        {
-            let Ok(meanings) = meanings.inspect_err(|errno| failures.push((entry, *errno))) else { continue };
-            let [wanted, present] = gfids(&meanings);
-            let has_directory = meanings.iter().flatten().any(|(inode, _)| inode.is_directory());
-            if wanted.into_iter().chain(present).any(is_private_directory) {
-                continue;
-            }
-            touched.borrow_mut().extend(wanted.into_iter().chain([entry.0]));
-            outcome.directories.extend(
-                meanings[0].iter().filter(|(inode, _)| inode.is_directory()).map(|(inode, _)| inode.gfid),
-            );
-            match wanted {
-                _ if wanted == present => {}
-                Some(_) if has_directory => directories.push(entry),
-                Some(gfid) => files.entry(gfid).or_default().push(entry),
-                None => absent.push((entry, has_directory)),
+    /// Creates the names that the secondary lacks. A new name comes before the removal of the old one, so that a rename
+    /// copies nothing.
+    pub(super) async fn add_names(&self, entries: &BTreeSet<Entry>, postponed: &mut Postponed) -> Result<()> {
+        let mut additions = Additions::default();
+        let names = self.find_parents(entries).await?;
+        let examine = async |name: &Name| self.meanings(&name.parent, &name.entry.1).await;
+        for (name, meanings) in self.each(names, examine).await? {
+            match meanings {
+                Ok(meanings) => self.sort(name, meanings, &mut additions, postponed),
+                Err(error) => self.fail_name(&name.entry, error),
             }
         }
-        let fix = async |entry: &Entry| self.mirror_name(pair(entry)?, &entry.1, touched).await;
-        for entry in directories {
-            self.check_running()?;
-            let placed = match fix(entry).await {
-                // On the secondary, the new parent is still below the directory.
-                Err(Errno::INVAL) => {
-                    async {
-                        self.place(entry.0, touched, &mut outcome.placed).await?;
-                        fix(entry).await
-                    }
-                    .await
+        for name in additions.directories {
+            self.watch.check().await?;
+            if let Err(error) = self.add_directory(&name).await {
+                self.fail_name(&name.entry, error);
+            }
+        }
+        let add_file = async |names: &Vec<(Name, Found, Option<Gfid>)>| {
+            for (name, wanted, old) in names {
+                match old {
+                    Some(_) => self.stage(&name.entry.1, wanted).await?,
+                    None => self.mirror_name(&name.parent, &name.entry.1).await?,
                 }
-                placed => placed,
-            };
-            match placed {
-                Ok(placed) => outcome.placed.extend(placed),
-                Err(errno) => failures.push((entry, errno)),
             }
-        }
-        let (trees, leaves): (Vec<_>, Vec<_>) =
-            absent.into_iter().partition(|(_, is_directory)| *is_directory);
-        let fix_all = async |names: &Vec<&Entry>| {
-            let mut placed = Vec::new();
-            for entry in names {
-                placed.extend(fix(entry).await?);
-            }
-            Ok(placed)
+            Ok(())
         };
-        let leaves = leaves.into_iter().map(|(entry, _)| vec![entry]).collect();
-        let trees = vec![trees.into_iter().map(|(entry, _)| entry).collect()];
-        for jobs in [files.into_values().collect(), leaves, trees] {
-            for (names, fixed) in self.each::<Vec<&Entry>, _>(jobs, &fix_all).await? {
-                match fixed {
-                    Ok(placed) => outcome.placed.extend(placed),
-                    Err(errno) => failures.extend(names.into_iter().map(|entry| (entry, errno))),
+        for (names, added) in self.each(additions.files.into_values(), add_file).await? {
+            for (name, (new, _), old) in names {
+                match (added, old) {
+                    (Err(error), _) => self.fail_name(&name.entry, error),
+                    (Ok(()), Some(old)) => postponed.replacements.push(Replacement::new(name, old, new)),
+                    (Ok(()), None) => {}
                 }
             }
         }
-        outcome.failure = failures.last().map(|((parent, _), errno)| (*parent, *errno));
-        outcome.failed.entries.extend(failures.into_iter().map(|(entry, _)| entry.clone()));
         Ok(())
     }
 
-    /// Finds those of the directories that the primary has, and creates them on the secondary if need be.
-    async fn find_parents(
-        &self,
-        gfids: BTreeSet<Gfid>,
-        touched: &Touched,
-        outcome: &mut Outcome,
-    ) -> Result<BTreeMap<Gfid, Result<Pair>>> {
-        let (volumes, mut parents) = (self.volumes, BTreeMap::new());
+    fn sort(&self, name: Name, meanings: Meanings, additions: &mut Additions, postponed: &mut Postponed) {
+        if meanings.is_private() {
+            return;
+        }
+        let [wanted, present] = meanings.gfids();
+        if self.origin == Origin::Crawl && present.is_some() && wanted != present {
+            self.outcome.borrow_mut().findings.extras.insert(name.entry);
+            return;
+        }
+        self.touched.borrow_mut().extend(wanted.into_iter().chain([name.entry.0]));
+        if let Some((inode, _)) = &meanings.wanted
+            && inode.is_directory()
+        {
+            self.outcome.borrow_mut().directories.push(inode.gfid);
+        }
+        let has_directory = meanings.has_directory();
+        match meanings.wanted {
+            _ if wanted == present => {}
+            Some(_) if has_directory => additions.directories.push(name),
+            Some(file) => additions.files.entry(file.0.gfid).or_default().push((name, file, present)),
+            None if has_directory => postponed.removals.entry(None).or_default().push(name),
+            None => postponed.removals.entry(present).or_default().push(name),
+        }
+    }
+
+    async fn add_directory(&self, name: &Name) -> Result<()> {
+        match self.mirror_name(&name.parent, &name.entry.1).await {
+            // On the secondary, the new parent is still below the directory.
+            Err(error) if error.errno == Errno::INVAL => {
+                self.place(name.entry.0).await?;
+                self.mirror_name(&name.parent, &name.entry.1).await
+            }
+            placed => placed,
+        }
+    }
+
+    /// The names of one file go in turn, so that the last one is seen to be the last. So do all directories.
+    pub(super) async fn remove_names(&self, mut removals: BTreeMap<Option<Gfid>, Vec<Name>>) -> Result<()> {
+        let remove = async |names: &Vec<Name>| {
+            for name in names {
+                self.watch.check().await?;
+                if let Err(error) = self.mirror_name(&name.parent, &name.entry.1).await {
+                    self.fail_name(&name.entry, error);
+                }
+            }
+            Ok(())
+        };
+        let directories = removals.remove(&None).unwrap_or_default();
+        let is_shards = |names: &Vec<Name>| names.iter().all(|name| name.entry.0 == shard::DIRECTORY);
+        let (shards, files): (Vec<_>, Vec<_>) = removals.into_values().partition(is_shards);
+        for jobs in [files, vec![directories], shards] {
+            for (_, removed) in self.each(jobs, &remove).await? {
+                removed?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the directories of those names that are replicated, and creates them on the secondary if need be. A
+    /// directory that is gone is removed through its own name.
+    async fn find_parents(&self, entries: &BTreeSet<Entry>) -> Result<Vec<Name>> {
+        let volumes = self.volumes;
+        let (private, public): (Vec<&Entry>, Vec<&Entry>) =
+            entries.iter().partition(|entry| is_private(entry));
+        if private.iter().any(|(parent, _)| *parent != shard::MARKER_DIRECTORY) {
+            self.outcome.borrow_mut().has_met_private = true;
+        }
         let find = async |gfid: &Gfid| {
             Ok([volumes.find(volumes.primary, *gfid).await?, volumes.find(volumes.secondary, *gfid).await?])
         };
+        let gfids: BTreeSet<Gfid> = public.iter().map(|(parent, _)| *parent).collect();
+        let mut parents = BTreeMap::new();
         for (gfid, found) in self.each(gfids, find).await? {
             let pair = match found {
                 Ok([None, _]) => Ok(None),
-                Ok([Some(primary), Some(secondary)]) => Ok(Some([primary, secondary])),
+                Ok([Some(primary), Some(secondary)]) => Ok(Some(Pair { primary, secondary })),
                 Ok([Some(_), None]) => {
-                    let placed = self.place(gfid, touched, &mut outcome.placed).await;
-                    placed.inspect(|pair| outcome.has_met_private |= pair.is_none())
+                    let placed = self.place(gfid).await;
+                    self.outcome.borrow_mut().has_met_private |= matches!(placed, Ok(None));
+                    placed
                 }
-                Err(errno) => Err(errno),
+                Err(error) => Err(error),
             };
-            parents.extend(pair.transpose().map(|pair| (gfid, pair)));
+            parents.insert(gfid, pair);
         }
-        Ok(parents)
+        let mut names = Vec::new();
+        for entry in public {
+            match &parents[&entry.0] {
+                Ok(Some(parent)) => names.push(Name { parent: parent.clone(), entry: entry.clone() }),
+                Ok(None) => {}
+                Err(error) => self.fail_name(entry, *error),
+            }
+        }
+        Ok(names)
     }
 
     /// Gives a directory and its ancestors their names of the primary, from the root down. Returns `None` if the primary
     /// no longer has the directory, or keeps it for itself.
-    async fn place(&self, gfid: Gfid, touched: &Touched, placed: &mut Vec<Gfid>) -> Result<Option<Pair>> {
-        let (volumes, caller) = (self.volumes, Caller::default());
+    async fn place(&self, gfid: Gfid) -> Result<Option<Pair>> {
+        let volumes = self.volumes;
+        let caller = &Caller::default();
         let Some(directory) = volumes.find(volumes.primary, gfid).await? else { return Ok(None) };
-        let Some(path) = volumes.if_present(path_of(volumes.primary, &directory)).await? else {
+        let Some(mut paths) = volumes.if_present(paths_of(volumes.primary, &directory)).await? else {
             return Ok(None);
         };
-        let mut pair = [volumes.primary.root(&caller).await?, volumes.secondary.root(&caller).await?];
-        for name in path {
-            self.check_running()?;
-            if is_private(&(pair[0].gfid, name.clone())) {
+        let mut pair = Pair {
+            primary: volumes.primary.root(caller).await?,
+            secondary: volumes.secondary.root(caller).await?,
+        };
+        for name in paths.pop().ok_or(Errno::NODATA)? {
+            self.watch.check().await?;
+            if is_private(&(pair.primary.gfid, name.clone())) {
                 return Ok(None);
             }
-            placed.extend(self.mirror_name(&pair, &name, touched).await?);
-            pair = match self.meanings(&pair, &name).await? {
-                [Some((primary, _)), _] if is_private_directory(primary.gfid) => return Ok(None),
-                [Some((primary, _)), Some((secondary, _))] if primary.gfid == secondary.gfid => {
-                    [primary, secondary]
+            let placed_before = self.outcome.borrow().placed.len();
+            self.mirror_name(&pair, &name).await?;
+            if self.outcome.borrow().placed.len() > placed_before {
+                self.note_unrecorded((pair.primary.gfid, name.clone()));
+            }
+            let Meanings { wanted, present } = self.meanings(&pair, &name).await?;
+            pair = match (wanted, present) {
+                (Some((primary, _)), _) if is_private_directory(primary.gfid) => return Ok(None),
+                (Some((primary, _)), Some((secondary, _))) if primary.gfid == secondary.gfid => {
+                    Pair { primary, secondary }
                 }
-                _ => return Err(Errno::AGAIN),
+                _ => return Err(Errno::AGAIN.into()),
             };
         }
-        if pair[0].gfid == gfid { Ok(Some(pair)) } else { Err(Errno::AGAIN) }
+        if pair.primary.gfid == gfid { Ok(Some(pair)) } else { Err(Errno::AGAIN.into()) }
     }
 
     async fn meanings(&self, parent: &Pair, name: &[u8]) -> Result<Meanings> {
         let volumes = self.volumes;
-        Ok([
-            volumes.lookup(volumes.primary, &parent[0], name).await?,
-            volumes.lookup(volumes.secondary, &parent[1], name).await?,
-        ])
+        Ok(Meanings {
+            wanted: volumes.lookup(volumes.primary, &parent.primary, name).await.during(Step::ReadPrimary)?,
+            present: volumes
+                .lookup(volumes.secondary, &parent.secondary, name)
+                .await
+                .during(Step::ReadSecondary)?,
+        })
     }
 
-    /// Returns the gfid of a directory that it has created or moved.
-    async fn mirror_name(&self, parent: &Pair, name: &[u8], touched: &Touched) -> Result<Option<Gfid>> {
+    /// Mirrors a name at once, unless one file replaces another.
+    async fn mirror_name(&self, parent: &Pair, name: &[u8]) -> Result<()> {
         let meanings = self.meanings(parent, name).await?;
-        let [wanted, present] = gfids(&meanings);
-        if wanted == present || wanted.into_iter().chain(present).any(is_private_directory) {
-            return Ok(None);
+        let [wanted, present] = meanings.gfids();
+        if wanted == present || meanings.is_private() {
+            return Ok(());
         }
-        touched.borrow_mut().extend(wanted.into_iter().chain([parent[0].gfid]));
-        let [wanted, present] = meanings;
-        if let Some((_, found)) = present {
-            let fate = match (self.options.ignores_deletes, &wanted) {
-                (true, None) => IfDeleted::Stays,
-                (true, Some(_)) if FileType::from_raw_mode(found.mode).is_dir() => IfDeleted::IsKept,
-                _ => IfDeleted::Goes,
+        if wanted.is_some() && present.is_some() && !meanings.has_directory() {
+            // The name has changed since it was examined. The next attempt makes it a replacement.
+            return Err(Errno::AGAIN).during(Step::Replace);
+        }
+        self.touched.borrow_mut().extend(wanted.into_iter().chain([parent.primary.gfid]));
+        if let Some(old) = &meanings.present {
+            let occasion = match wanted {
+                None => Occasion::Absent,
+                Some(_) if old.0.is_directory() => Occasion::TreeReplaced,
+                Some(_) => Occasion::FileReplaced,
             };
-            self.evict(&parent[1], name, &found, fate).await?;
+            let proof = self.proof(parent, &old.1).await?;
+            self.evict(&parent.secondary, name, old, occasion, proof).await?;
         }
-        let Some((original, model)) = wanted else { return Ok(None) };
-        self.install(&parent[1], name, &original, &model).await?;
-        Ok(original.is_directory().then_some(model.gfid))
+        let Some((original, model)) = &meanings.wanted else { return Ok(()) };
+        self.install(&parent.secondary, name, original, model).await.during(Step::Create)?;
+        if original.is_directory() {
+            self.outcome.borrow_mut().placed.push(model.gfid);
+        }
+        Ok(())
     }
 
-    async fn install(&self, parent: &Inode, name: &[u8], original: &Inode, model: &Iatt) -> Result<()> {
-        let (secondary, caller) = (self.volumes.secondary, &Caller::default());
+    async fn install(
+        &self,
+        parent: &Inode,
+        name: &[u8],
+        original: &Inode,
+        model: &Iatt,
+    ) -> Result<(), Errno> {
+        let secondary = self.volumes.secondary;
+        let caller = &Caller::default();
         match self.volumes.describe(secondary, model.gfid).await? {
             Some((directory, _)) if directory.is_directory() => {
-                let (old_parent, old_name) =
-                    (secondary.parent(directory.gfid).await?, path_of(secondary, &directory).await?.pop());
-                let old_name = old_name.ok_or(Errno::INVAL)?;
+                let old_parent = secondary.parent(directory.gfid).await?;
+                let old_path = paths_of(secondary, &directory).await?.pop();
+                let old_name = old_path.and_then(|mut path| path.pop()).ok_or(Errno::INVAL)?;
                 // The secondary's bricks may have a stale path.
                 if secondary.lookup(caller, &old_parent, &old_name).await?.0.gfid != directory.gfid {
                     return Err(Errno::AGAIN);
@@ -237,14 +310,26 @@ impl Mirror<'_> {
         }
     }
 
-    async fn create(&self, parent: &Inode, name: &[u8], original: &Inode, model: &Iatt) -> Result<()> {
-        let (Volumes { primary, secondary }, caller) = (self.volumes, &Caller::default());
-        self.partial_copies.forget(model.gfid);
+    pub(super) async fn create(
+        &self,
+        parent: &Inode,
+        name: &[u8],
+        original: &Inode,
+        model: &Iatt,
+    ) -> Result<(), Errno> {
+        let secondary = self.volumes.secondary;
+        let caller = &Caller::default();
+        self.memory.partial_copies.forget(model.gfid);
         let is_link = FileType::from_raw_mode(model.mode).is_symlink();
-        let target = if is_link { primary.read_link(caller, original).await? } else { Vec::new() };
+        let target =
+            if is_link { self.volumes.primary.read_link(caller, original).await? } else { Vec::new() };
         match secondary.create_like(caller, parent, name, model, &target).await {
             Err(Errno::EXIST) if !original.is_directory() => {}
-            created => return created.map(drop),
+            Err(errno) => return Err(errno),
+            Ok(_) => {
+                self.witness(model.gfid, false);
+                return Ok(());
+            }
         }
         // A brick's crash can leave an inode without a name, which keeps its gfid from being used again.
         let remnant = self.volumes.find(secondary, model.gfid).await?.ok_or(Errno::EXIST)?;

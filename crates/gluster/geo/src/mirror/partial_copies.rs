@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use gluster_format::Gfid;
 
-use crate::Batch;
+use crate::batch::Batch;
 
 const FILES_MAX: usize = 4096;
 

@@ -1,24 +1,27 @@
-//! Takes names away on the secondary.
+//! Takes names away on the secondary: gathers the evidence for the table of `decision`, and carries out its verdict.
 //!
 //! An inode that the primary still has under another name is *parked* until that name's turn, so that it need not be
 //! copied again.
 
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gluster_client::{Errno, Inode};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
-use gluster_format::shard;
+use gluster_format::{Gfid, ROOT, shard};
 use rustix::fs::FileType;
-use uuid::Uuid;
 
-use super::{Mirror, Result, unless_missing};
-
-/// The names of two directories in the secondary's root.
-pub const PARKED: &[u8] = b".lockstep-geo-moving";
-pub const KEPT: &[u8] = b".lockstep-geo-kept";
-
-const NAME_BYTES_MAX: usize = 255;
+use super::aside::Aside;
+use super::metadata::{ctime, mtime};
+use super::names::Pair;
+use super::{Mirror, Origin};
+use crate::batch::Entry;
+use crate::decision::{Elsewhere, NameCase, NameVerdict, Occasion, Proof};
+use crate::error::{During, Result, Step};
+use crate::paths::{KEPT, Location, PARKED, paths_of};
+use crate::volumes::Found;
 
 /// How many names of one directory are held in memory.
 const PART: usize = 1024;
@@ -27,157 +30,249 @@ fn is_directory(found: &Iatt) -> bool {
     FileType::from_raw_mode(found.mode).is_dir()
 }
 
-/// What becomes of a name whose inode the primary no longer has.
-#[derive(Clone, Copy, Eq, PartialEq)]
-pub enum IfDeleted {
-    Goes,
-    Stays,
-    /// It moves to [`KEPT`].
-    IsKept,
+/// What has stayed in `.lockstep-geo-moving` although no record is outstanding.
+#[derive(Default)]
+pub struct Stranded {
+    /// The names that parked inodes have on the primary. An interrupted round has left them to stand-ins.
+    pub names: BTreeSet<Entry>,
+    /// The primary has a parked inode, but its bricks do not know where.
+    pub has_nameless: bool,
 }
 
 impl Mirror<'_> {
+    /// The evidence that the primary's directory has lost its name for `found` by an application's will.
+    pub(super) async fn proof(&self, parent: &Pair, found: &Iatt) -> Result<Proof> {
+        if self.origin == Origin::Records {
+            return Ok(Proof::Recorded);
+        }
+        let Some(comparison) = self.comparison else { return Ok(Proof::None) };
+        let directory = self.volumes.primary.attributes(&Caller::default(), &parent.primary).await?;
+        // A removal changes the directory, and comes after the last write to the file.
+        let has_changed =
+            comparison.is_suspect(&directory, self.options.clock_skew_s) && ctime(&directory) >= mtime(found);
+        Ok(if has_changed && !self.is_unaccounted(found) { Proof::Circumstantial } else { Proof::None })
+    }
+
+    pub(super) async fn elsewhere(&self, found: &Iatt, has_other_name: bool) -> Result<Elsewhere> {
+        Ok(match self.volumes.describe(self.volumes.primary, found.gfid).await? {
+            None => Elsewhere::Nowhere,
+            Some(_) if has_other_name => Elsewhere::Linked,
+            Some(_) => Elsewhere::Moved,
+        })
+    }
+
+    pub(super) fn verdict(
+        &self,
+        found: &Iatt,
+        elsewhere: Elsewhere,
+        occasion: Occasion,
+        proof: Proof,
+    ) -> NameVerdict {
+        let proof = match proof {
+            Proof::Recorded if self.is_witnessed(found.gfid) => Proof::Witnessed,
+            Proof::Recorded if self.is_unaccounted(found) => Proof::None,
+            proof => proof,
+        };
+        let ignores_deletes = self.options.ignores_deletes;
+        NameCase { state: self.situation.state, elsewhere, occasion, proof, ignores_deletes }.verdict()
+    }
+
     pub(super) async fn evict(
         &self,
         parent: &Inode,
         name: &[u8],
-        found: &Iatt,
-        fate: IfDeleted,
+        old: &Found,
+        occasion: Occasion,
+        proof: Proof,
     ) -> Result<()> {
-        let has_other_name = !is_directory(found) && found.nlink > 1;
-        match self.volumes.describe(self.volumes.primary, found.gfid).await? {
-            None if fate == IfDeleted::Stays || self.may_belong_to_kept_file(parent, name, found).await? => {
+        let found = &old.1;
+        let elsewhere = self.elsewhere(found, !is_directory(found) && found.nlink > 1).await?;
+        let verdict = self.verdict(found, elsewhere, occasion, proof);
+        if occasion == Occasion::Absent
+            && verdict != NameVerdict::Leave
+            && self.is_needed_shard(parent, name, found).await?
+        {
+            return Ok(());
+        }
+        self.carry_out(verdict, parent, name, old, proof).await
+    }
+
+    async fn carry_out(
+        &self,
+        verdict: NameVerdict,
+        parent: &Inode,
+        name: &[u8],
+        (inode, found): &Found,
+        proof: Proof,
+    ) -> Result<()> {
+        match verdict {
+            NameVerdict::Leave => Ok(()),
+            NameVerdict::Park => {
+                self.move_aside(Aside::Parked, parent, name, found.gfid).await.during(Step::SetAside)
+            }
+            NameVerdict::Keep => {
+                self.move_aside(Aside::Kept, parent, name, found.gfid).await.during(Step::SetAside)?;
+                self.note_kept(inode, parent, name).await;
                 Ok(())
             }
-            None if fate == IfDeleted::IsKept || self.keeps_extras => {
-                self.set_aside(KEPT, parent, name, found).await
-            }
-            Some(_) if !has_other_name => {
-                self.has_parked.set(true);
-                self.set_aside(PARKED, parent, name, found).await
-            }
-            _ => self.remove(parent, name, found).await,
+            NameVerdict::Remove => self.remove(parent, name, inode, proof).await.during(Step::Remove),
         }
     }
 
-    /// A file that has been set aside needs its shards where they are. Only a comparison finds those.
-    async fn may_belong_to_kept_file(&self, parent: &Inode, name: &[u8], found: &Iatt) -> Result<bool> {
+    /// A file that only the secondary has needs its shards where they are: for good if it has been kept, and else until
+    /// it is removed.
+    async fn is_needed_shard(&self, parent: &Inode, name: &[u8], found: &Iatt) -> Result<bool> {
         let volumes = self.volumes;
-        let base = shard::base_of(name).filter(|_| parent.gfid == shard::DIRECTORY);
-        if self.comparison.is_none() || base.is_none() && found.gfid != shard::DIRECTORY {
+        if parent.gfid != shard::DIRECTORY {
+            return Ok(found.gfid == shard::DIRECTORY);
+        }
+        let Some(base) = shard::base_of(name) else { return Ok(false) };
+        let Some((file, _)) = volumes.describe(volumes.secondary, base).await? else { return Ok(false) };
+        let paths = paths_of(volumes.secondary, &file).await?;
+        let is_kept = paths.iter().any(|path| path.first().is_some_and(|top| top == KEPT));
+        if is_kept {
+            return Ok(true);
+        }
+        // A file that the primary still has has been truncated, unless it is an unfinished copy there.
+        if let Some(location) = self.locate_original(base).await?
+            && location != Location::Private
+        {
             return Ok(false);
         }
-        let root = volumes.secondary.root(&Caller::default()).await?;
-        if !self.keeps_extras && volumes.lookup(volumes.secondary, &root, KEPT).await?.is_none() {
-            return Ok(false);
+        if self.shards_may_wait {
+            let findings = &mut self.outcome.borrow_mut().findings;
+            let waiting =
+                if self.origin == Origin::Records { &mut findings.shards } else { &mut findings.extras };
+            waiting.insert((parent.gfid, name.to_vec()));
         }
-        let Some(base) = base else { return Ok(true) };
-        Ok(volumes.describe(volumes.primary, base).await?.is_none()
-            && volumes.describe(volumes.secondary, base).await?.is_some())
+        Ok(true)
     }
 
-    async fn set_aside(&self, place: &[u8], parent: &Inode, name: &[u8], found: &Iatt) -> Result<()> {
-        let (secondary, caller) = (self.volumes.secondary, &Caller::default());
-        let root = secondary.root(caller).await?;
-        let directory = match secondary.mkdir(caller, &root, place, (0o700, 0)).await {
-            Err(Errno::EXIST) => secondary.lookup(caller, &root, place).await,
-            made => made,
+    /// The evidence for a directory holds for all that is in it.
+    async fn remove(&self, parent: &Inode, name: &[u8], inode: &Arc<Inode>, proof: Proof) -> Result<()> {
+        let secondary = self.volumes.secondary;
+        let caller = &Caller::default();
+        if !inode.is_directory() {
+            return Ok(secondary.unlink(caller, parent, name).await?);
+        }
+        let evict = async |name: &Vec<u8>, child: Found| {
+            Box::pin(self.evict(inode, name, &child, Occasion::FileReplaced, proof)).await.map(|()| true)
         };
-        let prefix = format!("{}-", Uuid::from_bytes(found.gfid));
-        let unique = [prefix.as_bytes(), name.strip_prefix(prefix.as_bytes()).unwrap_or(name)].concat();
-        secondary
-            .rename(caller, (parent, name), (&directory?.0, &unique[..unique.len().min(NAME_BYTES_MAX)]))
-            .await?;
-        // A rename between two names of one file does nothing.
-        match unless_missing(secondary.lookup(caller, parent, name).await)? {
-            Some((inode, _)) if inode.gfid == found.gfid => secondary.unlink(caller, parent, name).await,
-            _ => Ok(()),
-        }
+        while self.visit(inode, evict).await? {}
+        Ok(secondary.rmdir(caller, parent, name).await?)
     }
 
-    async fn remove(&self, parent: &Inode, name: &[u8], found: &Iatt) -> Result<()> {
-        let (volumes, caller) = (self.volumes, &Caller::default());
-        if !is_directory(found) {
-            return volumes.secondary.unlink(caller, parent, name).await;
+    /// The first names of a directory: those of files by their gfids, and those of subdirectories.
+    async fn list_part(&self, directory: &Arc<Inode>) -> Result<(Vec<Vec<Vec<u8>>>, Vec<Vec<u8>>), Errno> {
+        let secondary = self.volumes.secondary;
+        let listing = secondary.open_dir(Arc::clone(directory))?;
+        let mut files: BTreeMap<Gfid, Vec<Vec<u8>>> = BTreeMap::new();
+        let mut subdirectories = Vec::new();
+        let mut count = 0;
+        let mut has_more = Ok(true);
+        while has_more == Ok(true) && count < PART {
+            has_more = secondary
+                .read_dir(&Caller::default(), &listing, count as u64, |_, entry| {
+                    count += 1;
+                    if entry.kind != FileType::Directory.as_raw_mode() >> 12 {
+                        files.entry(entry.attributes.gfid).or_default().push(entry.name.clone());
+                    } else if !matches!(&entry.name[..], b"." | b"..") {
+                        subdirectories.push(entry.name.clone());
+                    }
+                    true
+                })
+                .await;
         }
-        let Some(directory) = volumes.find(volumes.secondary, found.gfid).await? else { return Ok(()) };
-        let evict = async |name: &Vec<u8>, found: Iatt| {
-            Box::pin(self.evict(&directory, name, &found, IfDeleted::Goes)).await.map(|()| true)
-        };
-        while self.visit(&directory, evict).await? {}
-        volumes.secondary.rmdir(caller, parent, name).await
+        secondary.close_dir(&listing).await;
+        has_more.map(|_| (files.into_values().collect(), subdirectories))
     }
 
-    /// Passes the first names of a directory to `job`: files side by side, directories in turn. Returns whether `job`
-    /// has returned true for any.
+    /// Passes the first names of a directory to `job`: different files side by side, directories in turn. Returns
+    /// whether `job` has returned true for any.
     async fn visit(
         &self,
         directory: &Arc<Inode>,
-        job: impl AsyncFn(&Vec<u8>, Iatt) -> Result<bool>,
+        job: impl AsyncFn(&Vec<u8>, Found) -> Result<bool>,
     ) -> Result<bool> {
-        let (secondary, caller) = (self.volumes.secondary, &Caller::default());
-        let (listing, mut names, mut has_more) =
-            (secondary.open_dir(Arc::clone(directory))?, Vec::new(), Ok(true));
-        while has_more == Ok(true) && names.len() < PART {
-            let read = secondary.read_dir(caller, &listing, names.len() as u64, |_, entry| {
-                names.push((entry.name.clone(), entry.kind == FileType::Directory.as_raw_mode() >> 12));
-                true
-            });
-            has_more = read.await;
-        }
-        secondary.close_dir(&listing).await;
-        has_more?;
-        names.retain(|(name, _)| !matches!(&name[..], b"." | b".."));
-        let run = async |(name, _): &(Vec<u8>, bool)| match self
-            .volumes
-            .lookup(secondary, directory, name)
-            .await?
-        {
-            Some((_, found)) => job(name, found).await,
-            None => Ok(false),
+        let in_turn = async |names: &Vec<Vec<u8>>| {
+            let mut is_any = false;
+            for name in names {
+                if let Some(found) = self.volumes.lookup(self.volumes.secondary, directory, name).await? {
+                    is_any |= job(name, found).await?;
+                }
+            }
+            Ok(is_any)
         };
-        let (subdirectories, files): (Vec<_>, Vec<_>) =
-            names.into_iter().partition(|(_, is_directory)| *is_directory);
+        let (files, subdirectories) = self.list_part(directory).await?;
         let mut is_any = false;
-        for (_, outcome) in self.each(files, &run).await? {
+        for (_, outcome) in self.each(files, &in_turn).await? {
             is_any |= outcome?;
         }
-        for subdirectory in &subdirectories {
-            is_any |= run(subdirectory).await?;
-        }
-        Ok(is_any)
+        Ok(in_turn(&subdirectories).await? || is_any)
     }
 
-    /// Removes the parked inodes that have got their new names or have been deleted. With `is_idle`, no record is
-    /// outstanding, so a file that still waits has gone to the primary's trash.
+    /// Removes the parked inodes that have got their new names or have been deleted. With `is_settled`, nothing has
+    /// failed and no record is waiting.
     ///
     /// # Errors
     /// If a volume fails.
-    pub async fn clear_parking(&self, is_idle: bool) -> Result<()> {
-        if !self.has_parked.get() {
-            return Ok(());
+    pub async fn clear_parking(&self, is_settled: bool) -> Result<Stranded> {
+        let volumes = self.volumes;
+        let caller = &Caller::default();
+        let stranded = RefCell::default();
+        if !self.memory.has_parked.get() {
+            return Ok(stranded.into_inner());
         }
-        let (volumes, caller) = (self.volumes, &Caller::default());
         let root = volumes.secondary.root(caller).await?;
         if let Some((parking, _)) = volumes.lookup(volumes.secondary, &root, PARKED).await? {
-            let clear = async |name: &Vec<u8>, found: Iatt| {
-                let is_spare = !is_directory(&found) && (is_idle || found.nlink > 1);
-                if !is_spare && volumes.describe(volumes.primary, found.gfid).await?.is_some() {
+            let clear = async |name: &Vec<u8>, parked: Found| {
+                let Some(elsewhere) = self.elsewhere_of_parked(&parked.1, is_settled, &stranded).await?
+                else {
                     return Ok(false);
-                }
-                if self.options.ignores_deletes && (is_directory(&found) || found.nlink == 1) {
-                    return self.set_aside(KEPT, &parking, name, &found).await.map(|()| true);
-                }
-                self.remove(&parking, name, &found).await.map(|()| true)
+                };
+                let verdict = self.verdict(&parked.1, elsewhere, Occasion::Parked, Proof::Recorded);
+                self.carry_out(verdict, &parking, name, &parked, Proof::Recorded).await?;
+                Ok(verdict != NameVerdict::Leave)
             };
             while self.visit(&parking, clear).await? {}
             match volumes.secondary.rmdir(caller, &root, PARKED).await {
-                Err(Errno::NOTEMPTY) => return Ok(()),
+                Err(Errno::NOTEMPTY) => return Ok(stranded.into_inner()),
                 removed => removed?,
             }
-            self.mirror_inode(root.gfid, &[]).await?;
+            self.mirror_inode(ROOT, &[]).await?;
         }
-        self.has_parked.set(false);
-        Ok(())
+        self.memory.has_parked.set(false);
+        Ok(stranded.into_inner())
+    }
+
+    /// Returns `None` if the inode must wait for outstanding work.
+    async fn elsewhere_of_parked(
+        &self,
+        found: &Iatt,
+        is_settled: bool,
+        stranded: &RefCell<Stranded>,
+    ) -> Result<Option<Elsewhere>> {
+        let elsewhere = self.elsewhere(found, !is_directory(found) && found.nlink > 1).await?;
+        // A replaced directory stays until its successor has been filled.
+        if !is_settled && (elsewhere == Elsewhere::Moved || is_directory(found)) {
+            return Ok(None);
+        }
+        if elsewhere != Elsewhere::Moved {
+            return Ok(Some(elsewhere));
+        }
+        Ok(match self.locate_original(found.gfid).await? {
+            None | Some(Location::Trash) => Some(Elsewhere::Nowhere),
+            Some(Location::Private) => Some(Elsewhere::Hidden),
+            Some(Location::Public(entry)) => {
+                stranded.borrow_mut().names.insert(entry);
+                Some(Elsewhere::Moved)
+            }
+            // Only a comparison that has not found it either shows that it has no name.
+            Some(Location::Unknown) if self.origin == Origin::Overdue => Some(Elsewhere::Hidden),
+            Some(Location::Unknown) => {
+                stranded.borrow_mut().has_nameless = true;
+                None
+            }
+        })
     }
 }

@@ -3,6 +3,7 @@
 mod accounts;
 mod admin;
 mod authorized_keys;
+mod claims;
 mod files;
 mod gateways;
 mod key_commands;
@@ -35,5 +36,5 @@ const RELAY_PROTOCOL: u32 = 1;
 const BUFFER_BYTES: usize = 128 << 10;
 
 fn now_s() -> u64 {
-    std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+    threads::system_time().as_secs()
 }

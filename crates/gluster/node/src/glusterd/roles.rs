@@ -19,7 +19,7 @@ pub fn required(request: &Request) -> Role {
         | BrickTable { .. }
         | Task { .. }
         | Crawls { .. }
-        | Geo(GeoCommand::Status)
+        | Geo(GeoCommand::Status | GeoCommand::Copies { .. })
         | Snapshot(SnapshotCommand::List | SnapshotCommand::Status { .. })
         | RebalanceStatus { stops: false, .. }
         | RemoveBricks { step: RemovalStep::Status, .. } => Role::View,

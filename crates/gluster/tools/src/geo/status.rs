@@ -5,8 +5,9 @@ use gluster_api::geo::{Secondary, Session};
 use gluster_api::{Refusal, Volume};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use observe::text::count;
 
-use super::{FAILED, refuse, sessions};
+use super::{FAILED, copies, refuse, sessions};
 use crate::session::{Cli, Failure};
 use crate::xml;
 
@@ -19,7 +20,7 @@ const SECONDARY: usize = 4;
 /// The columns in the order of their XML elements, before and after the server's UUID.
 const ELEMENTS: [&[usize]; 2] = [&[0, 2, 3, 4, 5, 6, 7, 9, 10, 11, 12, 14], &[8, 13, 15]];
 
-fn time(seconds: u64) -> String {
+pub fn time(seconds: u64) -> String {
     let time = Timestamp::from_second(seconds.cast_signed()).unwrap_or_default();
     time.to_zoned(TimeZone::system()).strftime("%F %T").to_string()
 }
@@ -74,6 +75,14 @@ pub fn command(
             {
                 eprintln!("{} to {}: {why}", volume.name, session.secondary);
             }
+            if let Some(progress) = progress.as_ref().filter(|it| it.kept > 0 && !gluster.options.is_xml) {
+                eprintln!(
+                    "{} to {}: {} that the primary may lack went to /.lockstep-geo-kept",
+                    volume.name,
+                    session.secondary,
+                    count(progress.kept, "file")
+                );
+            }
             let mut rows = rows(session, progress.as_ref(), volume, time);
             if secondary.is_none() {
                 rows.iter_mut().for_each(|row| row[SECONDARY].insert_str(0, "ssh://"));
@@ -87,12 +96,24 @@ pub fn command(
             }),
         );
     }
+    // Where GlusterFS has an answer for the whole pool, this gives the same.
+    let wants_copies = secondary.is_none() && (primary.is_some() || lines.is_empty());
+    let mut copies = if wants_copies { copies::request(gluster, primary)? } else { Vec::new() };
+    copies.retain(|copy| primary.is_some() || !copy.is_released);
+    nodes.extend(copies.iter().map(copies::node));
+    let descriptions: String = copies.iter().map(copies::text).collect();
     let which = match (primary, secondary) {
         _ if gluster.options.is_xml => return Ok(xml::done(vec![xml::group("geoRep", nodes)])),
-        _ if !lines.is_empty() => return Ok(table(&lines, if has_detail { COLUMNS.len() } else { BRIEF })),
+        _ if !lines.is_empty() => {
+            // Scripts take every line of the table for a brick.
+            eprint!("{descriptions}");
+            return Ok(table(&lines, if has_detail { COLUMNS.len() } else { BRIEF }));
+        }
+        _ if copies.iter().any(|copy| !copy.is_released) => return Ok(descriptions),
         (Some(name), Some(to)) => format!(" between {name} and {to}"),
         (Some(name), None) => format!(" for {name}"),
         (None, _) => String::new(),
     };
+    eprint!("{descriptions}");
     Err(Failure::Stdout(format!("No active geo-replication sessions{which}\n{FAILED}")))
 }

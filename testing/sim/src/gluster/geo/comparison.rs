@@ -7,8 +7,9 @@ use gluster_client::{BrickPosition, Errno, FileSystem, Inode};
 use gluster_format::open_flags::O_RDONLY;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
+use gluster_geo::Pace;
 
-use super::Session;
+use super::{Session, Site};
 use crate::gluster::MS;
 use crate::gluster::history::{Id, id};
 use crate::gluster::mount::Mount;
@@ -19,15 +20,19 @@ use crate::gluster::xattrs::Attribute;
 const ROUNDS_MAX: usize = 80;
 const FILE_BYTES_MAX: u32 = 1 << 16;
 
+const KEPT: &str = "/.lockstep-geo-kept";
+const PARKED: &str = "/.lockstep-geo-moving";
+const SHARDS: &str = "/.shard";
+
 #[derive(Debug, Eq, PartialEq)]
-struct Description {
+pub struct Description {
     inode: Id,
     mode: u32,
     xattrs: Vec<(Vec<u8>, Vec<u8>)>,
-    contents: Vec<u8>,
+    pub contents: Vec<u8>,
 }
 
-type Tree = BTreeMap<String, Result<Description, Errno>>;
+pub type Tree = BTreeMap<String, Result<Description, Errno>>;
 
 async fn describe(volume: &FileSystem, inode: &Arc<Inode>, mode: u32) -> Result<Description, Errno> {
     let caller = &Caller::default();
@@ -61,7 +66,7 @@ async fn names(volume: &FileSystem, directory: &Arc<Inode>) -> Result<Vec<(Vec<u
 }
 
 /// Shards are listed as files. Each volume keeps its markers of removed files for itself.
-async fn tree(volume: &FileSystem) -> Result<Tree, Errno> {
+pub async fn tree(volume: &FileSystem) -> Result<Tree, Errno> {
     let (caller, mut tree) = (&Caller::default(), Tree::new());
     let mut waiting = vec![(String::new(), volume.root(caller).await?)];
     while let Some((path, directory)) = waiting.pop() {
@@ -83,11 +88,11 @@ async fn tree(volume: &FileSystem) -> Result<Tree, Errno> {
     Ok(tree)
 }
 
-/// Returns whether a round has found nothing to do.
-async fn catch_up(session: &mut Session<'_>) -> bool {
+/// Runs rounds until `is_done` holds after one. Returns false if that does not happen.
+async fn run_until(session: &mut Session<'_>, is_done: impl Fn(&Session<'_>, Pace) -> bool) -> bool {
     for _ in 0..ROUNDS_MAX {
-        (0..session.places.len()).for_each(|brick| session.mount.world().flush_journal(brick));
-        if session.round().await == Ok(true) {
+        session.flush_journals();
+        if session.round().await.is_ok_and(|pace| is_done(session, pace)) {
             return true;
         }
         session.mount.sleep(10 * MS).await;
@@ -96,7 +101,7 @@ async fn catch_up(session: &mut Session<'_>) -> bool {
 }
 
 /// Does the work of the secondary's self-heal daemon, and of an administrator after a power cut.
-async fn heal_secondary(mount: &Mount) {
+pub async fn heal_secondary(mount: &Mount) {
     let shape = mount.world().shape.clone();
     let (_, volume) = mount.open_volume(&shape.secondary_graph());
     let replicas = shape.secondary.map_or(0, |it| it.replicas);
@@ -108,33 +113,72 @@ async fn heal_secondary(mount: &Mount) {
     }
 }
 
-async fn check(mount: &Mount) {
-    heal_secondary(mount).await;
-    let mut session = Session::new(mount);
-    // A lookup can heal a name, which is another change.
-    let _ = tree(&mount.volume()).await;
-    let has_caught_up = catch_up(&mut session).await;
-    let primary = tree(&mount.volume()).await.expect("the primary is at rest");
-    // The checks of the primary have found a cause for each file that it cannot read.
-    let is_readable = primary.values().all(Result::is_ok);
-    assert!(
-        has_caught_up || !is_readable,
-        "the session never catches up: {:?}",
-        session.replicator.failure()
-    );
-    let secondary = tree(&session.secondary).await.expect("the secondary is at rest");
-    for path in primary.keys().chain(secondary.keys()) {
-        let (model, copy) = (primary.get(path), secondary.get(path));
+/// Each volume keeps these for itself. So it does with the shards of a file that has been kept.
+fn is_own(path: &str, both: [&Tree; 2]) -> bool {
+    let has_kept = both.iter().any(|tree| tree.contains_key(KEPT));
+    let is_extra = !both[0].contains_key(path);
+    path.starts_with(KEPT)
+        || path.starts_with(PARKED)
+        || is_extra && (path == SHARDS || has_kept && path.starts_with(SHARDS))
+}
+
+fn assert_equal(primary: &Tree, secondary: &Tree, when: &str) {
+    for path in primary.keys().chain(secondary.keys()).filter(|path| !is_own(path, [primary, secondary])) {
+        let model = primary.get(path);
+        let copy = secondary.get(path);
         assert!(
             model == copy || model.is_some_and(Result::is_err),
-            "{path} is {model:?}, but {copy:?} on the secondary"
+            "{when}, {path} is {model:?}, but {copy:?} on the secondary"
         );
     }
+}
+
+/// Checks that a checkpoint completes, that the volumes are then equal, and that the session comes to rest. Returns the
+/// secondary's tree, or `None` if the primary has a file that cannot be read.
+pub async fn check_arrival(session: &mut Session<'_>) -> Option<Tree> {
+    // A lookup can heal a name, which is another change.
+    let _ = tree(&session.primary).await;
+    session.checkpoint_s = Some(session.mount.world().session_time_s());
+    let is_complete = run_until(session, |it, _| it.replicator.report().complete_s > it.checkpoint_s).await;
+    let primary = tree(&session.primary).await.expect("the primary is at rest");
+    // The checks of the primary have found a cause for each file that it cannot read.
+    let is_readable = primary.values().all(Result::is_ok);
+    assert!(is_complete || !is_readable, "no checkpoint completes: {:?}", session.replicator.report());
+    if !is_complete {
+        return None;
+    }
+    assert_equal(
+        &primary,
+        &tree(&session.secondary).await.expect("the secondary is at rest"),
+        "at the checkpoint",
+    );
+    let is_idle = run_until(session, |_, pace| pace == Pace::Idle).await;
+    assert!(is_idle, "the session never comes to rest: {:?}", session.replicator.report());
+    let secondary = tree(&session.secondary).await.expect("the secondary is at rest");
+    assert_equal(&primary, &secondary, "at rest");
+    assert!(!secondary.contains_key(PARKED), "inodes stay parked: {:?}", secondary.keys());
+    session.store_cursors();
+    is_readable.then_some(secondary)
+}
+
+/// Returns whether both volumes can be read as a whole.
+async fn check(mount: &Mount) -> bool {
+    heal_secondary(mount).await;
+    let Some(secondary) = check_arrival(&mut Session::new(mount, Site::Near)).await else { return false };
+    let had_fault = mount.world().had_fault;
+    assert!(
+        had_fault || !secondary.contains_key(KEPT),
+        "files are kept without a cause: {:?}",
+        secondary.keys()
+    );
+    true
 }
 
 impl Runner {
     pub fn check_secondary(&mut self) {
         self.mount_again();
-        self.run_job(self.shape.replicator(), "geo-replication", check);
+        if self.run_job(self.shape.replicator(), "geo-replication", check) {
+            self.survive_disaster();
+        }
     }
 }

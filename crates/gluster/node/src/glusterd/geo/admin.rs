@@ -7,14 +7,16 @@ use anyhow::{Context, anyhow, ensure};
 use gluster_api::geo::{
     GeoCommand, Progress, Secondary, Session, SessionAction, SessionOrigin, SessionState, settings,
 };
-use gluster_api::{Refusal, Response, VolumeState};
+use gluster_api::{Refusal, Response, VolumeState, outcome};
 use gluster_engine::pool::{Change, GeoChange, Pool};
 use uuid::Uuid;
 
 use super::key_commands::KeyCommands;
+use super::link::Link;
+use super::login::{Identity, Login};
 use super::participant::{GeoReply, GeoRequest};
 use super::preparation::Preparation;
-use super::{RELAY_PROTOCOL, gateways};
+use super::{RELAY_PROTOCOL, claims, gateways};
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 use crate::glusterd::proposer::Proposer;
@@ -43,6 +45,13 @@ impl GeoAdmin {
         let mut remark = None;
         match command {
             GeoCommand::Status => return Ok(Response::Sessions(self.sessions(&pool))),
+            GeoCommand::Copies { volume } => {
+                let named =
+                    pool.volumes.iter().filter(|it| volume.as_ref().is_none_or(|name| it.name == *name));
+                return Ok(Response::Copies(
+                    named.filter_map(|it| claims::describe(&self.servers, it)).collect(),
+                ));
+            }
             GeoCommand::Create { primary, secondary, ssh_port, pushes_keys, verifies, force } => {
                 let secondary = Secondary::parse(&secondary.to_string())
                     .with_context(|| format!("{secondary} is not a valid secondary url."))?;
@@ -63,7 +72,9 @@ impl GeoAdmin {
                 };
                 remark = self.create(&pool, session, pushes_keys, verifies, force)?;
             }
-            GeoCommand::Act { primary, secondary, action } => self.act(&pool, primary, secondary, action)?,
+            GeoCommand::Act { primary, secondary, action } => {
+                remark = self.act(&pool, primary, secondary, action)?
+            }
             GeoCommand::CreateKeys => {
                 remark = keys.create()?;
             }
@@ -93,8 +104,9 @@ impl GeoAdmin {
         primary: String,
         secondary: Secondary,
         action: SessionAction,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Option<String>> {
         let session = pool.sessions_of(&primary).find(|session| session.secondary == secondary);
+        let deleted = if action == SessionAction::Delete { session.cloned() } else { None };
         if let SessionAction::Configure { key, value } = &action
             && (value.is_some() || !session.is_some_and(|it| it.unknown_settings().any(|own| own == key)))
         {
@@ -114,7 +126,19 @@ impl GeoAdmin {
             );
             std::thread::sleep(STOP_POLL);
         }
-        Ok(())
+        Ok(deleted.and_then(|session| self.release(pool, &session)))
+    }
+
+    fn release(&self, pool: &Pool, session: &Session) -> Option<String> {
+        let volume = pool.volume(&session.primary).ok()?;
+        let volfile =
+            self.volfiles.client_volfile(pool, &volume.name, true).context("the primary has no volfile");
+        let link = volfile.and_then(|volfile| {
+            let login =
+                Login::open(&self.local.settings, session, &session.secondary.host, Identity::Session)?;
+            Link::unchecked(&login, session, &volfile)
+        });
+        claims::release(link, volume, session)
     }
 
     /// Changes the secondary's site only after all checks. Returns what the administrator still has to know.
@@ -166,6 +190,8 @@ impl GeoAdmin {
         })?;
         session.origin = if survey.is_secondary_empty { SessionOrigin::Empty } else { SessionOrigin::Filled };
         pool.clone().apply(&change(&session))?;
+        session.was_read_only = link.sites.secondary.is_read_only() == Some(true);
+        claims::check(&link, volume, &session)?;
         let filled = (!survey.is_secondary_empty).then(|| {
             format!(
                 "{0} is not empty. Please delete existing files in {0} and retry, or use force to continue without deleting the existing files.",
@@ -174,13 +200,19 @@ impl GeoAdmin {
         });
         let objections = Vec::from_iter(survey.shortages().into_iter().chain(filled.as_deref()));
         ensure!(force || !verifies || objections.is_empty(), "{}", objections.join("\n"));
-        session.was_read_only = link.sites.secondary.is_read_only() == Some(true);
         let mut remark = None;
+        self.proposer.check_majority(pool)?;
         if let Some(preparation) = &preparation {
-            self.proposer.check_majority(pool)?;
             remark = preparation.complete(&session)?;
         }
-        self.proposer.commit(change(&session))?;
+        claims::claim(&link, volume, &session)?;
+        if let Err(refusal) = self.proposer.commit(change(&session)) {
+            if existing.is_none() && !outcome::is_unknown(&refusal) {
+                // The refusal matters more than a claim that stays.
+                let _ = claims::release(Ok(link), volume, &session);
+            }
+            return Err(refusal.into());
+        }
         if let Some(change) = gateways::update(&self.local.pool(), session.id, &link.sites.secondary.hosts) {
             // The session records its gateways too, once it runs.
             let _ = self.proposer.commit(change);

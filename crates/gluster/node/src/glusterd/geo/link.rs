@@ -32,6 +32,16 @@ impl Link {
     }
 
     pub fn through(login: &Arc<Login>, session: &Session, volfile: &str) -> anyhow::Result<Self> {
+        let link = Self::unchecked(login, session, volfile)?;
+        link.check_available()?;
+        if link.sites.primary.has_shards && !link.sites.secondary.has_shards {
+            bail!("the primary has features.shard on, and the secondary needs it too");
+        }
+        Ok(link)
+    }
+
+    /// Like [`Self::through`], but the primary may be stopped.
+    pub fn unchecked(login: &Arc<Login>, session: &Session, volfile: &str) -> anyhow::Result<Self> {
         let gateway = login.gateway.clone();
         let name = &session.secondary.volume;
         let Route { tunnel, detour } = tunnel::open(login, session)?;
@@ -41,12 +51,7 @@ impl Link {
         if let (Some(outage), Some(detour)) = (sites.secondary.outage(), detour) {
             bail!("the secondary is not available: {outage}. {detour}");
         }
-        let link = Self { sites, gateway, tunnel, recorder: None };
-        link.check_available()?;
-        if link.sites.primary.has_shards && !link.sites.secondary.has_shards {
-            bail!("the primary has features.shard on, and the secondary needs it too");
-        }
-        Ok(link)
+        Ok(Self { sites, gateway, tunnel, recorder: None })
     }
 
     /// Has the secondary's servers recorded now and, if that fails, whenever the link is checked.

@@ -8,11 +8,11 @@ use anyhow::{Context, ensure};
 use gluster_api::geo::{Progress, Session, SessionOrigin};
 use gluster_api::{Brick, Implementation, Refusal, Volume};
 use gluster_engine::pool::Pool;
-use gluster_geo::{Cursor, Page, Source};
+use gluster_geo::{BrickPage, BrickStamp, Pages, Place, Source, Stamps};
 use observe::text::printable;
 use observe::{Subject, condition, metric};
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use threads::Mutex;
 use uuid::Uuid;
 
 use super::{keys, now_s};
@@ -22,14 +22,6 @@ use crate::glusterd::{brick_path, store_files};
 
 /// A greater lag is a warning.
 const LAG_MAX_S: u64 = 300;
-
-/// Where to read a brick's records.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Place {
-    /// `None` for the stored one.
-    pub cursor: Option<Cursor>,
-    pub is_to_be_stored: bool,
-}
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -41,6 +33,10 @@ pub enum GeoRequest {
     },
     Progress {
         session: Uuid,
+    },
+    /// What the bricks of a secondary say about it.
+    Stamps {
+        volume: String,
     },
     OwnKey,
     StoreKeys {
@@ -57,17 +53,13 @@ pub enum GeoRequest {
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct BrickPage {
-    pub page: Page,
-    pub is_running: bool,
-}
-
-#[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GeoReply {
     Done,
     /// In the order of the places.
-    Pages(Vec<Result<BrickPage, String>>),
+    Pages(Pages),
+    /// Each with the position of its brick.
+    Stamps(Vec<(usize, BrickStamp)>),
     /// `None` if the session does not run here.
     Progress(Option<Progress>),
     Key(String),
@@ -114,6 +106,9 @@ impl GeoParticipant {
             GeoRequest::Progress { session } => {
                 return Ok(GeoReply::Progress(self.progress.lock().get(&session).cloned()));
             }
+            GeoRequest::Stamps { volume } => {
+                return Ok(GeoReply::Stamps(self.stamps(self.local.pool().volume(&volume)?)));
+            }
             GeoRequest::OwnKey => return keys::own_key(directory).map(GeoReply::Key),
             GeoRequest::StoreKeys { file, keys } => {
                 let path = keys::path(directory, &file)?;
@@ -125,6 +120,32 @@ impl GeoParticipant {
             }
         }
         Ok(GeoReply::Done)
+    }
+
+    /// Omits the bricks whose disks are not mounted or cannot be read.
+    fn stamps(&self, volume: &Volume) -> Vec<(usize, BrickStamp)> {
+        let bricks = volume.bricks.iter().enumerate();
+        bricks
+            .filter(|(_, brick)| {
+                brick.server == self.local.id && brick_path::is_marked(&brick.path, volume.id)
+            })
+            .filter_map(|(position, brick)| {
+                Some((position, BrickStamp::of_directory(Path::new(&brick.path)).ok()?))
+            })
+            .collect()
+    }
+
+    /// Adds to a secondary's report what this server's bricks say about it.
+    fn describe_copy(&self, subject: &mut Subject, volume: &Volume) {
+        let stamps = Stamps::new(&[self.stamps(volume).into_iter().map(|(_, stamp)| stamp).collect()]);
+        let Some(stamp) = stamps.newest().filter(|stamp| !stamp.is_released) else { return };
+        subject.set("geo_replication_primary", printable(&stamp.primary.name));
+        let time =
+            stamp.complete_s.and_then(|seconds| jiff::Timestamp::from_second(seconds.try_into().ok()?).ok());
+        subject.set(
+            "geo_replication_complete_up_to",
+            time.map_or("unknown".to_owned(), |time| time.to_string()),
+        );
     }
 
     fn implementation(&self, volume: &Volume, brick: &Brick) -> Option<Implementation> {
@@ -154,11 +175,11 @@ impl GeoParticipant {
         let source = Self::source(session, volume, brick, running);
         let sessions: Vec<Uuid> = pool.sessions_of(&volume.name).map(|session| session.id).collect();
         let cursor = place.cursor.filter(|cursor| source.may_have(cursor));
-        // An older place is safe, so a full disk need not stop the session.
+        // An older cursor is safe, so a full disk need not stop the session.
         if let Some(Err(error)) =
             cursor.as_ref().filter(|_| place.is_to_be_stored).map(|it| source.confirm(it, &sessions))
         {
-            tracing::debug!("brick {brick}: cannot store the place of geo-replication: {error}");
+            tracing::debug!("brick {brick}: cannot store the cursor of geo-replication: {error}");
         }
         let page = source.read(cursor, now_s())?;
         ensure!(
@@ -194,6 +215,9 @@ impl GeoParticipant {
 
     /// Adds the volume's sessions to its report. Only the server that runs one knows its progress.
     pub fn describe(&self, subject: &mut Subject, pool: &Pool, volume: &str) {
+        if let Ok(volume) = pool.volume(volume) {
+            self.describe_copy(subject, volume);
+        }
         for session in pool.sessions_of(volume) {
             for key in session.unknown_settings().map(printable) {
                 let reason = format!(

@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gluster_api::geo::{Session, SessionState};
 use gluster_engine::pool::{Change, GeoChange, Pool};
 use rustix::process::{Pid, Signal};
+use threads::Instant;
 use uuid::Uuid;
 
 use super::participant::GeoParticipant;
@@ -26,7 +27,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const ISOLATION_MAX: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-/// A removal recurses to the depth of the tree.
+/// A removal recurses to the depth of the tree. The worker blocks on real sockets, so it is no thread of `threads`.
 const STACK_BYTES: usize = 128 << 20;
 
 pub struct GeoSupervisor {
@@ -56,7 +57,7 @@ impl GeoSupervisor {
         let (mut running, mut heard) = (HashMap::<Uuid, Running>::new(), HashMap::<Uuid, Instant>::new());
         let mut had_majority = Instant::now();
         loop {
-            std::thread::sleep(INTERVAL);
+            threads::sleep(INTERVAL);
             let pool = self.local.pool();
             if self.consensus.has_leader() {
                 had_majority = Instant::now();

@@ -1,61 +1,42 @@
-//! The thread that runs one session. Each round applies the new records, and then a part of a comparison if one is due.
+//! The thread that runs one session. It supplies the rounds of `gluster-geo` with records and connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail};
 use gluster_api::Volume;
 use gluster_api::geo::{Progress, Session, SessionOrigin};
-use gluster_client::Errno;
 use gluster_engine::pool::{Change, GeoChange};
-use gluster_geo::{Batch, Extras, Options, Replicator, Round};
-use uuid::Uuid;
+use gluster_geo::{Contents, Fault, Options, Pace, Protection, Replicator, Round, UnreadSet, Work};
+use observe::text::count;
+use threads::Instant;
 
 use super::gateways::Gateways;
 use super::link::Link;
-use super::now_s;
-use super::reading::{self, Pages, Places};
 use super::supervisor::GeoSupervisor;
+use super::{claims, now_s, reading};
 
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 const FAULT_INTERVAL: Duration = Duration::from_secs(2);
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const CANCEL_POLL: Duration = Duration::from_millis(50);
-
-/// With more failed names and inodes than this, new records stay on the bricks.
-const FAILED_MAX: usize = 10_000;
 
 /// GlusterFS's `sync-jobs` counts processes that each have many files on their way.
 const FILES_PER_JOB: usize = 8;
 
 const DURABLE_BYTES: u64 = 64 << 20;
+const CLOCK_SKEW_S: u64 = 60;
 
 pub struct Worker {
     supervisor: Arc<GeoSupervisor>,
     session: Session,
     is_cancelled: Arc<AtomicBool>,
     progress: Progress,
-    places: Places,
     link: Option<Link>,
     gateways: Gateways,
     replicator: Replicator,
-    retried: Instant,
-}
-
-fn describe(errno: Errno) -> String {
-    std::io::Error::from_raw_os_error(errno.0).to_string()
-}
-
-/// Decides what a geo-replication session does with files that only the secondary volume has. It keeps those that
-/// may be the last copies of files that nobody has deleted on the primary volume.
-const fn extras(session: &Session, has_compared: bool) -> Extras {
-    match (has_compared, session.origin) {
-        (true, _) if session.was_read_only => Extras::Removed,
-        (false, SessionOrigin::Empty | SessionOrigin::Begun) => Extras::Removed,
-        (false, SessionOrigin::Filled) => Extras::Kept,
-        (true, _) | (false, SessionOrigin::Copied | SessionOrigin::TakenOver) => Extras::KeptUnlessRecorded,
-    }
+    /// The lag counts from here, also while the secondary is being repaired.
+    last_complete_s: Option<u64>,
 }
 
 impl Worker {
@@ -66,10 +47,9 @@ impl Worker {
             session,
             is_cancelled,
             progress: Progress { behind_since_s: now_s(), ..Progress::default() },
-            places: Places::default(),
             link: None,
             replicator: Replicator::default(),
-            retried: Instant::now(),
+            last_complete_s: None,
         }
     }
 
@@ -77,7 +57,8 @@ impl Worker {
         self.is_cancelled.load(Ordering::Relaxed)
     }
 
-    fn publish(&self) {
+    fn publish(&mut self) {
+        self.update_progress();
         self.supervisor.participant.publish(self.session.id, Some(self.progress.clone()));
     }
 
@@ -94,90 +75,46 @@ impl Worker {
                     self.session.secondary
                 );
             }
-            (self.progress.fault, self.progress.pending) = (fault, [0; 3]);
+            self.progress.fault = fault;
+            self.progress.pending = [0; 3];
             self.publish();
-            let until = Instant::now()
-                + outcome
-                    .map_or(FAULT_INTERVAL, |is_busy| if is_busy { Duration::ZERO } else { IDLE_INTERVAL });
+            let pause = match outcome {
+                Ok(Pace::Busy) => Duration::ZERO,
+                Ok(Pace::Pausing | Pace::Idle) => IDLE_INTERVAL,
+                Err(_) => FAULT_INTERVAL,
+            };
+            let until = Instant::now() + pause;
             while Instant::now() < until && !self.is_cancelled() {
-                std::thread::sleep(CANCEL_POLL);
+                threads::sleep(CANCEL_POLL);
             }
         }
         self.link = None;
         self.supervisor.participant.publish(self.session.id, None);
     }
 
-    /// Returns whether more work is waiting.
-    fn round(&mut self) -> anyhow::Result<bool> {
-        let (supervisor, pool) = (Arc::clone(&self.supervisor), self.supervisor.local.pool());
-        self.session =
-            pool.sessions.iter().find(|it| it.id == self.session.id).context("the session is gone")?.clone();
+    fn round(&mut self) -> anyhow::Result<Pace> {
+        let supervisor = Arc::clone(&self.supervisor);
+        let pool = supervisor.local.pool();
+        let id = self.session.id;
+        self.session = pool.sessions.iter().find(|it| it.id == id).context("the session is gone")?.clone();
         let volume = pool.volume(&self.session.primary)?;
-        let pages = self
-            .places
-            .read(&supervisor.servers, self.session.id, volume, |server| supervisor.is_reachable(server));
-        let batch = self.take_in(volume, &pages);
-        self.progress.bricks = reading::covering(volume, &pages)?;
-        let first_places = self.replicator.first_places(reading::successful(&pages));
-        // A brick without a place may replace a lost disk, unless nothing has been copied yet.
-        match (self.session.origin, first_places.is_empty()) {
-            (SessionOrigin::Empty, true) => return self.set_origin(SessionOrigin::Begun).map(|()| true),
-            (SessionOrigin::Begun, false) => return self.set_origin(SessionOrigin::Copied).map(|()| true),
-            _ => {}
-        }
-        if !first_places.is_empty() {
-            first_places.into_iter().for_each(|(position, cursor)| self.places.advance(position, cursor));
-            return Ok(true);
-        }
+        let layout = reading::layout(volume);
+        let places = self.replicator.places(&layout, now_s());
+        let pages =
+            reading::read(&supervisor.servers, id, volume, &places, |server| supervisor.is_reachable(server));
+        let work = match self.replicator.take_in(&layout, pages) {
+            Ok(Some(work)) => work,
+            Ok(None) => return Ok(Pace::Busy),
+            Err(UnreadSet { position, why }) => bail!("brick {}: {why}", volume.bricks[position]),
+        };
         let volfile = supervisor
             .volfiles
             .client_volfile(&pool, &volume.name, true)
             .context("the primary has no volfile")?;
         self.connect(&volfile)?;
-        self.check_no_failover()?;
-        self.progress.pending = batch.counts();
+        self.progress.pending = work.counts();
         self.publish();
-        if self.retried.elapsed() > RETRY_INTERVAL && self.replicator.failures() > 0 {
-            self.retried = Instant::now();
-            self.replicate(async |replicator, round| replicator.retry(round).await)?;
-        }
-        ensure!(
-            self.replicator.failures() <= FAILED_MAX,
-            "too many failures, such as {}",
-            self.progress.failure.as_deref().unwrap_or_default()
-        );
-        let has_backlog = self.progress.backlog_bytes > 0;
-        let times =
-            self.progress.bricks.iter().filter_map(|at| Some(pages[*at].as_ref().ok()?.page.read_until_s));
-        let read_until_s = times.min().filter(|_| !has_backlog);
-        let applied =
-            self.replicate(async |replicator, round| replicator.apply(round, batch, read_until_s).await)?;
-        self.confirm(pages, read_until_s);
-        if self.replicator.has_compared()
-            && matches!(self.session.origin, SessionOrigin::Begun | SessionOrigin::Filled)
-        {
-            self.note(GeoChange::SetOrigin { id: self.session.id, origin: SessionOrigin::Copied });
-        }
-        applied.cleared.map_err(|errno| self.explain(errno)).context("cannot clear .lockstep-geo-moving")?;
-        let has_more =
-            applied.compared.map_err(|errno| self.explain(errno)).context("cannot compare the volumes")?;
-        Ok(has_more || has_backlog)
-    }
-
-    fn take_in(&mut self, volume: &Volume, pages: &Pages) -> Batch {
-        let all = || reading::successful(pages);
-        let batch = self.replicator.take_in(all(), volume.geometry.data_bricks().map(|count| count as u64));
-        if self.progress.synced_s.is_none()
-            && let Some(stored_s) = all().filter_map(|(_, page)| page.next.synced_s).max()
-        {
-            self.progress.behind_since_s = stored_s;
-            self.progress.synced_s = (self.replicator.has_compared()
-                || self.session.origin == SessionOrigin::TakenOver)
-                .then_some(stored_s);
-        }
-        self.progress.backlog_bytes = all().map(|(_, page)| page.backlog_bytes).fold(0, u64::saturating_add);
-        self.progress.is_comparing = self.replicator.is_comparing();
-        batch
+        self.apply(volume, work)
     }
 
     fn connect(&mut self, volfile: &str) -> anyhow::Result<()> {
@@ -192,39 +129,27 @@ impl Worker {
         Ok(())
     }
 
-    fn set_origin(&self, origin: SessionOrigin) -> anyhow::Result<()> {
-        Ok(self
-            .supervisor
-            .consensus
-            .propose(Change::Geo(GeoChange::SetOrigin { id: self.session.id, origin }))?)
-    }
-
-    /// After a failure, the next round finds the session unchanged and tries again.
-    fn note(&self, change: GeoChange) {
-        let _ = self.supervisor.consensus.propose(Change::Geo(change));
-    }
-
-    /// After a failover the secondary has newer files than the primary, and the session would overwrite them.
-    fn check_no_failover(&self) -> anyhow::Result<()> {
-        let secondary = &self.link.as_ref().context("the link is closed")?.sites.secondary;
-        match (self.session.was_read_only, secondary.is_read_only()) {
-            (false, Some(true)) => self.note(GeoChange::NoteReadOnly { id: self.session.id }),
-            (true, Some(false)) => bail!(
-                "the secondary is no longer read-only, so it may have newer files. After a failover, delete the session. \
-                 To overwrite those files, create it again with force"
-            ),
-            (true, None) => bail!("the secondary's bricks do not say whether it is still read-only"),
-            (false, _) | (true, Some(true)) => {}
+    /// The pool remembers that the secondary was read-only, because GlusterFS's bricks record no foreign writes.
+    fn protection(&self, link: &Link) -> Result<Protection, Fault> {
+        match (self.session.was_read_only, link.sites.secondary.is_read_only()) {
+            (true, Some(true)) => Ok(Protection::ReadOnly),
+            (true, Some(false)) => Ok(Protection::Lifted),
+            (true, None) => Err(Fault::ProtectionUnknown),
+            (false, Some(true)) => {
+                // After a failure, the next round finds the session unchanged and tries again.
+                let _ = self
+                    .supervisor
+                    .consensus
+                    .propose(Change::Geo(GeoChange::NoteReadOnly { id: self.session.id }));
+                Ok(Protection::ReadOnly)
+            }
+            (false, _) => Ok(Protection::Absent),
         }
-        Ok(())
     }
 
-    /// Runs a step of the replicator on the link.
-    fn replicate<T>(
-        &mut self,
-        step: impl AsyncFnOnce(&mut Replicator, Round<'_>) -> Result<T, Errno>,
-    ) -> anyhow::Result<T> {
-        let (session, link) = (&self.session, self.link.as_ref().context("the link is closed")?);
+    fn apply(&mut self, volume: &Volume, work: Work) -> anyhow::Result<Pace> {
+        let session = &self.session;
+        let link = self.link.as_ref().context("the link is closed")?;
         let round = Round {
             volumes: link.volumes(),
             options: Options {
@@ -232,39 +157,51 @@ impl Worker {
                 ignores_deletes: session.is_on("ignore-deletes"),
                 copies_xattrs: session.is_on("sync-xattrs"),
                 copies_acls: session.is_on("sync-acls"),
-                durable_bytes: DURABLE_BYTES,
                 has_shards: link.sites.primary.has_shards,
+                durable_bytes: DURABLE_BYTES,
+                clock_skew_s: CLOCK_SKEW_S,
             },
-            extras: extras(session, self.replicator.has_compared()),
+            session: session.id,
+            primary: &claims::primary(volume),
+            unstamped: match session.origin {
+                SessionOrigin::Empty => Contents::Empty,
+                SessionOrigin::Filled => Contents::Mixed { agreed_s: None },
+                SessionOrigin::Begun | SessionOrigin::Copied | SessionOrigin::TakenOver => Contents::Copied,
+            },
+            protection: self.protection(link)?,
+            checkpoint_s: session.checkpoint_s(),
+            now_s: &now_s,
             is_cancelled: &|| self.is_cancelled.load(Ordering::Relaxed),
         };
-        let outcome = link.sites.run(step(&mut self.replicator, round));
-        self.progress.failure = (self.replicator.failure())
-            .map(|(gfid, errno)| format!("gfid {}: {}", Uuid::from_bytes(gfid), describe(errno)));
-        outcome.map_err(|errno| self.explain(errno))
+        let outcome = link.sites.run(self.replicator.apply(round, work));
+        // An outage says more than the error that it has caused.
+        outcome.map_err(|fault| link.check_available().err().unwrap_or_else(|| fault.into()))
     }
 
-    /// An outage says more than the error that it has caused.
-    fn explain(&self, errno: Errno) -> anyhow::Error {
-        let outage = self.link.as_ref().and_then(|link| link.check_available().err());
-        outage.unwrap_or_else(|| anyhow!(describe(errno)))
-    }
-
-    /// Moves on past pages whose records have been applied, or are among the failures.
-    fn confirm(&mut self, pages: Pages, read_until_s: Option<u64>) {
-        let (progress, replicator) = (&mut self.progress, &self.replicator);
-        (progress.failures, progress.is_comparing) =
-            (replicator.failures() as u64, replicator.is_comparing());
-        if let Some(synced_s) = read_until_s.filter(|_| replicator.is_settled()) {
-            (progress.synced_s, progress.behind_since_s) = (Some(synced_s), synced_s);
-            let reached = self.session.checkpoint_s().filter(|time| *time < synced_s);
-            progress.checkpoint = reached.map(|time| {
-                progress.checkpoint.filter(|(known, _)| *known == time).unwrap_or((time, now_s()))
-            });
+    /// Copies the replicator's report into the progress.
+    fn update_progress(&mut self) {
+        let report = self.replicator.report();
+        let progress = &mut self.progress;
+        if report.kept > progress.kept {
+            tracing::warn!(
+                "geo-replication has kept what the primary may lack: {} of {} in /.lockstep-geo-kept",
+                count(report.kept - progress.kept, "file"),
+                self.session.secondary
+            );
         }
-        for (position, read) in pages.into_iter().enumerate().filter_map(|(at, read)| Some((at, read.ok()?)))
-        {
-            self.places.advance(position, replicator.place_after(read.page, read.is_running));
+        progress.kept = report.kept;
+        progress.bricks = report.bricks;
+        progress.backlog_bytes = report.backlog_bytes;
+        progress.is_comparing = report.is_comparing;
+        progress.failures = report.failures as u64;
+        progress.failure = report.failure;
+        progress.synced_s = report.complete_s;
+        self.last_complete_s = report.complete_s.or(self.last_complete_s);
+        if let Some(since_s) = self.last_complete_s.or(report.resumed_s) {
+            progress.behind_since_s = since_s;
         }
+        let reached = self.session.checkpoint_s().filter(|time| Some(*time) < report.complete_s);
+        progress.checkpoint = reached
+            .map(|time| progress.checkpoint.filter(|(known, _)| *known == time).unwrap_or((time, now_s())));
     }
 }

@@ -1,0 +1,183 @@
+//! A session's cursors in the records of all bricks, and what they tell about those bricks.
+
+use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::Lineage;
+use crate::{Cursor, Page};
+
+/// How often a cursor is stored if only its time has changed.
+const IDLE_STORE_INTERVAL_S: u64 = 10;
+
+/// The bricks of the primary.
+#[derive(Clone, Debug)]
+pub struct Layout {
+    /// Positions refer to the same bricks as long as it is the same.
+    pub version: u32,
+    pub bricks: usize,
+    pub set_size: usize,
+    pub arbiters: Vec<usize>,
+    /// The number of bricks that a stripe is spread over, if the volume is dispersed.
+    pub data_bricks: Option<u64>,
+}
+
+/// Where to read a brick's records.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Place {
+    /// `None` for the stored one.
+    pub cursor: Option<Cursor>,
+    pub is_to_be_stored: bool,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct BrickPage {
+    pub page: Page,
+    pub is_running: bool,
+}
+
+/// The page of each brick, in the volume's order, or why there is none.
+pub type Pages = Vec<Result<BrickPage, String>>;
+
+/// No running brick of a set has been read, so its changes would be missed.
+#[derive(Debug)]
+pub struct UnreadSet {
+    /// The position of the set's first brick.
+    pub position: usize,
+    pub why: String,
+}
+
+/// The pages that have been read, each with its brick's position.
+pub fn successful(pages: &Pages) -> impl Iterator<Item = (usize, &Page)> {
+    pages.iter().enumerate().filter_map(|(at, read)| Some((at, &read.as_ref().ok()?.page)))
+}
+
+impl Layout {
+    pub(crate) fn sets(&self) -> impl Iterator<Item = Range<usize>> {
+        (0..self.bricks).step_by(self.set_size).map(|first| first..first + self.set_size)
+    }
+
+    /// The pages of a set's bricks that store data.
+    fn data_pages<'a>(&self, set: Range<usize>, pages: &'a Pages) -> Vec<&'a Page> {
+        let own = successful(pages).filter(|(at, _)| set.contains(at) && !self.arbiters.contains(at));
+        own.map(|(_, page)| page).collect()
+    }
+
+    /// The positions of the running bricks that store data and have been read.
+    pub(crate) fn covering(&self, pages: &Pages) -> Result<Vec<usize>, UnreadSet> {
+        let is_read =
+            |at: &usize| !self.arbiters.contains(at) && pages[*at].as_ref().is_ok_and(|it| it.is_running);
+        match self.sets().find(|set| !set.clone().any(|at| is_read(&at))) {
+            Some(set) => {
+                let why = pages[set.start].as_ref().err().map_or("it is not running", String::as_str);
+                Err(UnreadSet { position: set.start, why: why.to_owned() })
+            }
+            None => Ok((0..self.bricks).filter(is_read).collect()),
+        }
+    }
+
+    /// What the bricks without a cursor mean. Cursors know how many sets there were, so an added set differs from a
+    /// replaced one.
+    pub(crate) fn lineage(&self, pages: &Pages) -> Lineage {
+        if !successful(pages).any(|(_, page)| page.is_first()) {
+            return Lineage::Compared;
+        }
+        let needed = self.data_bricks.unwrap_or(1) as usize;
+        let is_intact = |set: &Range<usize>| {
+            let own = self.data_pages(set.clone(), pages);
+            let known = own.iter().filter(|page| !page.is_first()).count();
+            known == own.len() || known >= needed
+        };
+        let before = successful(pages).filter_map(|(_, page)| page.next.sets).max();
+        let is_whole = self.sets().filter(is_intact).count() >= before.unwrap_or_else(|| self.sets().count());
+        if is_whole { Lineage::Extended } else { Lineage::Broken }
+    }
+
+    /// The serial number of the last stamp that each set has seen, if its cursors have one.
+    pub(crate) fn serials(&self, pages: &Pages) -> Vec<u64> {
+        let newest = |set| self.data_pages(set, pages).iter().filter_map(|page| page.next.serial).max();
+        self.sets().filter_map(newest).collect()
+    }
+}
+
+#[derive(Default)]
+pub struct Cursors {
+    /// The version of the layout to which the positions refer.
+    version: u32,
+    applied: BTreeMap<usize, Cursor>,
+    /// Each with the time at which it was handed out to be stored.
+    stored: BTreeMap<usize, (Cursor, u64)>,
+    /// The positions whose stored cursors have been acted on.
+    seen: HashSet<usize>,
+}
+
+impl Cursors {
+    pub fn places(&mut self, layout: &Layout, now_s: u64) -> Vec<Place> {
+        if self.version != layout.version {
+            self.version = layout.version;
+            self.applied.clear();
+            self.stored.clear();
+        }
+        (0..layout.bricks).map(|position| self.place(position, now_s)).collect()
+    }
+
+    fn place(&mut self, position: usize, now_s: u64) -> Place {
+        let Some(cursor) = self.applied.get(&position).cloned() else {
+            return Place { cursor: None, is_to_be_stored: false };
+        };
+        let is_stored = self.stored.get(&position).is_some_and(|(stored, stored_s)| {
+            let mut same_time = stored.clone();
+            same_time.synced_s = cursor.synced_s;
+            same_time == cursor && now_s.abs_diff(*stored_s) < IDLE_STORE_INTERVAL_S
+        });
+        if !is_stored {
+            self.stored.insert(position, (cursor.clone(), now_s));
+        }
+        Place { cursor: Some(cursor), is_to_be_stored: !is_stored }
+    }
+
+    /// Returns true the first time that it is called for a position.
+    pub fn note_seen(&mut self, position: usize) -> bool {
+        self.seen.insert(position)
+    }
+
+    pub fn advance(&mut self, position: usize, cursor: Cursor) {
+        self.applied.insert(position, cursor);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each brick is `o` with a cursor from a volume of `sets_before` sets, `n` without one, or `-` if it was not read.
+    fn lineage(bricks: &str, sets_before: Option<usize>, data_bricks: Option<u64>) -> Lineage {
+        let page = |letter: char| {
+            let mut next = Cursor::default();
+            if letter == 'o' {
+                next.synced_s = Some(1);
+                next.sets = sets_before;
+            }
+            let page =
+                Page { records: Vec::new(), next, backlog_bytes: 0, read_until_s: 0, has_journal: true };
+            if letter == '-' { Err(String::new()) } else { Ok(BrickPage { page, is_running: true }) }
+        };
+        let pages: Pages = bricks.replace(' ', "").chars().map(page).collect();
+        let set_size = bricks.find(' ').unwrap_or(bricks.len());
+        Layout { version: 0, bricks: pages.len(), set_size, arbiters: Vec::new(), data_bricks }
+            .lineage(&pages)
+    }
+
+    #[test]
+    fn an_added_set_differs_from_a_lost_one() {
+        assert_eq!(lineage("oo o-", Some(2), None), Lineage::Compared);
+        assert_eq!(lineage("oo on", Some(2), None), Lineage::Extended);
+        assert_eq!(lineage("oo oo nn", Some(2), None), Lineage::Extended);
+        assert_eq!(lineage("oo n-", Some(2), None), Lineage::Broken);
+        assert_eq!(lineage("oo nn nn", Some(2), None), Lineage::Broken);
+        assert_eq!(lineage("oo oo nn", None, None), Lineage::Broken, "these cursors do not count the sets");
+        assert_eq!(lineage("oon", Some(1), Some(2)), Lineage::Extended);
+        assert_eq!(lineage("onn", Some(1), Some(2)), Lineage::Broken);
+    }
+}

@@ -1,0 +1,104 @@
+//! The two directories in the secondary's root to which a session moves inodes.
+
+use std::sync::Arc;
+
+use gluster_client::{Errno, Inode};
+use gluster_format::Gfid;
+use gluster_format::rpc::Caller;
+use uuid::Uuid;
+
+use super::Mirror;
+use crate::paths::{KEPT, PARKED, paths_of};
+use crate::volumes::unless_missing;
+
+const NAME_BYTES_MAX: usize = 255;
+
+/// The xattr in which an inode in `.lockstep-geo-kept` has its former path.
+const FORMER_PATH: &[u8] = b"trusted.lockstep.geo-path";
+
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub enum Aside {
+    Parked,
+    Kept,
+}
+
+/// `GFID-NAME`, which is unique and still recognizable.
+pub fn aside_name(gfid: Gfid, name: &[u8]) -> Vec<u8> {
+    let prefix = format!("{}-", Uuid::from_bytes(gfid));
+    let mut unique = [prefix.as_bytes(), name.strip_prefix(prefix.as_bytes()).unwrap_or(name)].concat();
+    unique.truncate(NAME_BYTES_MAX);
+    unique
+}
+
+impl Mirror<'_> {
+    /// Creates the directory if need be.
+    pub(super) async fn aside_directory(&self, aside: Aside) -> Result<Arc<Inode>, Errno> {
+        let secondary = self.volumes.secondary;
+        let caller = &Caller::default();
+        let name = match aside {
+            Aside::Parked => {
+                self.memory.has_parked.set(true);
+                PARKED
+            }
+            Aside::Kept => KEPT,
+        };
+        let root = secondary.root(caller).await?;
+        if let Some((directory, _)) = unless_missing(secondary.lookup(caller, &root, name).await)? {
+            return Ok(directory);
+        }
+        let made = match secondary.mkdir(caller, &root, name, (0o700, 0)).await {
+            Err(Errno::EXIST) => secondary.lookup(caller, &root, name).await,
+            made => made,
+        };
+        made.map(|(directory, _)| directory)
+    }
+
+    /// Gives a file its [`aside_name`] as a further name. Returns the directory.
+    pub(super) async fn link_aside(
+        &self,
+        aside: Aside,
+        file: &Arc<Inode>,
+        name: &[u8],
+    ) -> Result<Arc<Inode>, Errno> {
+        let secondary = self.volumes.secondary;
+        let directory = self.aside_directory(aside).await?;
+        let unique = aside_name(file.gfid, name);
+        if self.volumes.lookup(secondary, &directory, &unique).await?.is_none() {
+            secondary.link(&Caller::default(), file, &directory, &unique).await?;
+        }
+        Ok(directory)
+    }
+
+    pub(super) async fn move_aside(
+        &self,
+        aside: Aside,
+        parent: &Inode,
+        name: &[u8],
+        gfid: Gfid,
+    ) -> Result<(), Errno> {
+        let secondary = self.volumes.secondary;
+        let caller = &Caller::default();
+        let directory = self.aside_directory(aside).await?;
+        secondary.rename(caller, (parent, name), (&directory, &aside_name(gfid, name))).await?;
+        // A rename between two names of one file does nothing.
+        match unless_missing(secondary.lookup(caller, parent, name).await)? {
+            Some((inode, _)) if inode.gfid == gfid => secondary.unlink(caller, parent, name).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Follows the move of an inode to `.lockstep-geo-kept` from this name.
+    pub(super) async fn note_kept(&self, kept: &Inode, parent: &Inode, name: &[u8]) {
+        let directory = paths_of(self.volumes.secondary, parent).await.ok().and_then(|mut paths| paths.pop());
+        let path = directory.map(|names| [names, vec![name.to_vec()]].concat());
+        self.note_kept_from(kept, path.as_deref()).await;
+    }
+
+    pub(super) async fn note_kept_from(&self, kept: &Inode, path: Option<&[Vec<u8>]>) {
+        self.memory.kept.update(|count| count + 1);
+        let Some(path) = path else { return };
+        let text = [&b"/"[..], &path.join(&b'/')].concat();
+        // The inode is safe without it, and may have no room for another xattr.
+        let _ = self.volumes.secondary.copy_xattr(&Caller::default(), kept, FORMER_PATH, Some(&text)).await;
+    }
+}

@@ -1,0 +1,194 @@
+//! Protects the secondary's version of a file whose contents have changed in place.
+//!
+//! Both versions have the same gfid, so the new one cannot be filled beside the old one. Instead a *stand-in*, a whole copy
+//! of the new version under another gfid, holds the name while the file is overwritten in `.lockstep-geo-moving`. That
+//! sends the contents twice, so a large file, or a small change in a file, is overwritten under its name.
+
+use std::sync::Arc;
+
+use gluster_client::{Errno, Inode};
+use gluster_format::iatt::Iatt;
+use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, shard};
+use rustix::fs::FileType;
+
+use super::Mirror;
+use super::aside::{Aside, aside_name};
+use super::contents::{Changes, Original};
+use super::metadata::{ctime, is_file, mtime, permissions};
+use crate::State;
+use crate::decision::{ContentsVerdict, Version, contents_verdict};
+use crate::error::{During, Result, Step};
+use crate::paths::{Location, paths_of};
+use crate::volumes::Found;
+
+/// A file up to this size gets a stand-in for any change.
+const SMALL_BYTES: u64 = 1 << 20;
+
+/// A larger file gets one if at least this part of it is sent anyway.
+const SHARE_MIN: u64 = 4;
+
+/// A name that a stand-in holds for a parked file.
+pub struct StandIn {
+    file: Gfid,
+    parent: Arc<Inode>,
+    name: Vec<u8>,
+    parking: Arc<Inode>,
+}
+
+/// Whether a file's last change was a write. A session sets the mtime afterwards, which advances the ctime.
+fn was_last_written(found: &Iatt) -> bool {
+    mtime(found) == ctime(found)
+}
+
+impl Mirror<'_> {
+    /// Whether a client may have written this file of the secondary, where no brick would have recorded that.
+    pub(super) fn is_unaccounted(&self, found: &Iatt) -> bool {
+        self.situation.is_unguarded && is_file(found) && permissions(found) != 0 && was_last_written(found)
+    }
+
+    fn version(&self, model: &Iatt, found: &Iatt) -> Version {
+        if self.is_unaccounted(found) {
+            return Version::Unaccounted;
+        }
+        if self.is_witnessed(found.gfid) {
+            return Version::Witnessed;
+        }
+        // Without a comparison, records account for all changes of the primary.
+        if self.comparison.is_none() {
+            return Version::Recent;
+        }
+        // An interrupted round leaves a later mtime too, and so does an application that sets the primary's back.
+        let is_later = mtime(found) > mtime(model)
+            && match self.situation.state {
+                State::Mixed => true,
+                State::PrimaryLost => !was_last_written(found),
+                _ => !was_last_written(found) && mtime(found) > ctime(model),
+            };
+        let is_longer = mtime(found) == mtime(model) && found.size > model.size;
+        let changed_s = (found.ctime.max(0) as u64).saturating_add(self.options.clock_skew_s);
+        // Contents that differ although the mtimes agree may be damaged on either side.
+        let is_superseded = mtime(model) > mtime(found);
+        if permissions(found) != 0 && (is_later || is_longer) {
+            Version::Ahead
+        } else if permissions(found) != 0 && permissions(model) == 0 {
+            Version::Whole
+        } else if is_superseded && self.situation.agreed_s.is_some_and(|agreed_s| changed_s < agreed_s) {
+            Version::Agreed
+        } else {
+            Version::Recent
+        }
+    }
+
+    fn deserves_stand_in(&self, model: &Iatt, found: &Iatt, changes: &Changes) -> bool {
+        let sent_bytes: u64 = changes.up_to(model.size).map(|range| range.end - range.start).sum();
+        let is_version = permissions(found) != 0 && permissions(model) != 0;
+        // A mere truncation is atomic, and a stand-in can hold only one name.
+        let is_possible = sent_bytes > 0 && found.nlink == 1 && model.size <= self.options.durable_bytes;
+        is_version && is_possible && (model.size <= SMALL_BYTES || sent_bytes >= model.size / SHARE_MIN)
+    }
+
+    /// Must precede any change of the copy's contents. Drops the changes that would write the same bytes again.
+    pub(super) async fn prepare_overwriting(
+        &self,
+        original: &Original<'_>,
+        copy: &Found,
+        changes: &mut Changes,
+    ) -> Result<Option<StandIn>> {
+        let model = &original.attributes;
+        let found = &copy.1;
+        let is_shortened = found.size > model.size;
+        if !is_shortened && changes.up_to(found.size).next().is_none() {
+            self.witness(found.gfid, false);
+            return Ok(None);
+        }
+        let is_kept = match contents_verdict(self.situation.state, self.version(model, found)) {
+            ContentsVerdict::Leave => return Err(Errno::INTR.into()),
+            ContentsVerdict::Keep => true,
+            ContentsVerdict::Overwrite => false,
+        };
+        let has_stand_in = self.deserves_stand_in(model, found, changes);
+        if (is_kept || has_stand_in) && !is_shortened && !self.differs(original, copy, changes).await? {
+            *changes = Changes { ranges: Vec::new(), rest: found.size };
+            self.witness(found.gfid, is_kept);
+            return Ok(None);
+        }
+        if is_kept {
+            self.keep_version(copy).await.during(Step::KeepVersion)?;
+        }
+        self.witness(found.gfid, is_kept);
+        if has_stand_in { self.put_stand_in(original, &copy.0).await.during(Step::Replace) } else { Ok(None) }
+    }
+
+    /// Makes a whole copy with a gfid of its own in `.lockstep-geo-moving`. Returns the copy and its name there.
+    async fn duplicate(&self, original: &Original<'_>, parking: &Inode) -> Result<(Arc<Inode>, Vec<u8>)> {
+        let secondary = self.volumes.secondary;
+        let caller = &Caller::default();
+        let name =
+            [uuid::Uuid::from_bytes(original.attributes.gfid).to_string().as_bytes(), b".copy"].concat();
+        if self.volumes.lookup(secondary, parking, &name).await?.is_some() {
+            secondary.unlink(caller, parking, &name).await?;
+        }
+        let empty =
+            secondary.mknod(caller, parking, &name, 0, (FileType::RegularFile.as_raw_mode(), 0)).await?;
+        self.witness(empty.0.gfid, false);
+        self.write_file(original, &empty, Some(&Changes { ranges: Vec::new(), rest: 0 })).await?;
+        Ok((empty.0, name))
+    }
+
+    async fn keep_version(&self, (inode, found): &Found) -> Result<()> {
+        let secondary = self.volumes.secondary;
+        let mut xattrs = self.xattrs(secondary, inode, found).await?;
+        // Shards go by their file's gfid, so the copy has none.
+        xattrs.retain(|name, _| name != shard::BLOCK_SIZE.as_bytes() && name != shard::FILE_SIZE.as_bytes());
+        let version =
+            Original { volume: secondary, inode: Arc::clone(inode), attributes: found.clone(), xattrs };
+        let paths = paths_of(secondary, inode).await?;
+        let path = paths.first().map(Vec::as_slice);
+        let name = path.and_then(<[_]>::last).map_or(&[][..], Vec::as_slice);
+
+        let parking = self.aside_directory(Aside::Parked).await?;
+        let (duplicate, parked_name) = self.duplicate(&version, &parking).await?;
+        let kept = self.aside_directory(Aside::Kept).await?;
+        let kept_name = aside_name(duplicate.gfid, name);
+        secondary.rename(&Caller::default(), (&parking, &parked_name), (&kept, &kept_name)).await?;
+        self.note_kept_from(&duplicate, path).await;
+        Ok(secondary.sync_directory(&kept).await?)
+    }
+
+    /// Returns `None` if the file has no name that a stand-in could hold.
+    async fn put_stand_in(&self, original: &Original<'_>, file: &Arc<Inode>) -> Result<Option<StandIn>> {
+        let volumes = self.volumes;
+        let Location::Public((parent, name)) = volumes.locate(volumes.primary, &original.inode).await? else {
+            return Ok(None);
+        };
+        if parent == shard::DIRECTORY || self.shard_count(&original.inode).await? > 0 {
+            return Ok(None);
+        }
+        let Some(parent) = volumes.find(volumes.secondary, parent).await? else { return Ok(None) };
+        if volumes.lookup(volumes.secondary, &parent, &name).await?.is_none_or(|(it, _)| it.gfid != file.gfid)
+        {
+            return Ok(None);
+        }
+        let parking = self.aside_directory(Aside::Parked).await?;
+        let (_, parked_name) = self.duplicate(original, &parking).await?;
+        self.watch.check().await?;
+        self.touch(parent.gfid);
+        self.link_aside(Aside::Parked, file, &name).await?;
+        // The parked file is what tells a later round that the name has a stand-in.
+        volumes.secondary.sync_directory(&parking).await?;
+        volumes.secondary.rename(&Caller::default(), (&parking, &parked_name), (&parent, &name)).await?;
+        volumes.secondary.sync_directory(&parent).await?;
+        Ok(Some(StandIn { file: file.gfid, parent, name, parking }))
+    }
+
+    /// Gives the name back to the file, which must be whole again.
+    pub(super) async fn dismiss(
+        &self,
+        StandIn { file, parent, name, parking }: StandIn,
+    ) -> Result<(), Errno> {
+        self.watch.check().await?;
+        let parked_name = aside_name(file, &name);
+        self.volumes.secondary.rename(&Caller::default(), (&parking, &parked_name), (&parent, &name)).await
+    }
+}
