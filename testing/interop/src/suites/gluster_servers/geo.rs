@@ -3,6 +3,7 @@
 mod access;
 mod last_copies;
 mod sites;
+mod stamps;
 
 use std::time::{Duration, Instant};
 
@@ -49,6 +50,10 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("geo-halts-after-a-failover-to-the-original", |_| {
         last_copies::halts_after_a_failover(GlusterFs)
     }),
+    scenario("geo-halts-after-a-write-to-the-secondary", |_| stamps::foreign_write()),
+    scenario("geo-refuses-a-second-primary", |_| stamps::second_primary()),
+    scenario("geo-repairs-its-secondary", |_| stamps::repairs()),
+    scenario("geo-follows-a-new-brick-and-quota", |_| stamps::new_brick_and_quota()),
     scenario("geo-keeps-the-files-of-a-lost-disk", |_| last_copies::lost_disk()),
     scenario("geo-keeps-the-files-of-a-disk-lost-early", |_| last_copies::disk_lost_early()),
     scenario("geo-keeps-what-ignore-deletes-spares", |_| last_copies::ignored_deletes()),
@@ -209,7 +214,7 @@ fn failover() -> anyhow::Result<()> {
     sites.mount_secondary("/mnt/s")?;
     pool.run_at_client("! touch /mnt/s/early")?;
     sites.session("stop")?;
-    change(&sites, "echo only here >unsent")?;
+    change(&sites, "echo only here >unsent; echo unsent version >x/y/3")?;
 
     pool.run(secondary, "gluster volume set s features.read-only off")?;
     pool.run_at_client("set -e; sleep 2; cd /mnt/s; mv x/y y; rm y/1; echo more >>y/2; echo new >new")?;
@@ -227,7 +232,7 @@ fn failover() -> anyhow::Result<()> {
     ensure!(pool.run(0, "stat -c '%i %y' /srv/b?/x/large")? == before, "the large file was replaced");
     change(
         &sites,
-        "sleep 2; grep -q 'only here' .lockstep-geo-kept/*-unsent; grep -q new new; rm -r .lockstep-geo-kept; echo again >>new",
+        "sleep 2; grep -q 'only here' .lockstep-geo-kept/*-unsent; grep -q 'unsent version' .lockstep-geo-kept/*-3; grep -q new new; rm -r .lockstep-geo-kept; echo again >>new",
     )?;
     without_copying(&sites, || sites.session("create force").and_then(|_| sites.session("start")).map(drop))
 }

@@ -24,11 +24,12 @@ pub fn halts_after_a_failover(implementation: Implementation) -> anyhow::Result<
 
     sites.session("create force")?;
     sites.await_checkpoint(0, &sites.command())?;
-    let script = "grep -q unsent /srv/b?/file && grep -q 'only there' /srv/b?/.lockstep-geo-kept/*-new";
+    let script = "set -e; grep -q unsent /srv/b?/file; grep -q 'only there' /srv/b?/.lockstep-geo-kept/*-new
+        grep -q newest /srv/b?/.lockstep-geo-kept/*-file";
     pool.run(secondary, script).map(drop)
 }
 
-fn on_secondary(sites: &Sites, script: &str) -> anyhow::Result<()> {
+pub fn on_secondary(sites: &Sites, script: &str) -> anyhow::Result<()> {
     sites.await_checkpoint(0, &sites.command())?;
     sites.pool().run(sites.secondary(), &format!("set -e; {script}")).map(drop)
 }
