@@ -1,6 +1,7 @@
 //! [`Devices`]: the volumes of a resource.
 
 use std::collections::BTreeMap;
+use std::ops::{Index, IndexMut};
 
 use drbd_format::names::{ConnectionState as C, Role};
 
@@ -19,9 +20,29 @@ fn highest(least: Role, roles: impl Iterator<Item = Role>) -> Role {
 }
 
 /// The devices of a resource by volume number, and the facts that follow from all of them together.
+///
+/// Invariant: a volume number from a packet, a command or the driver is checked where it enters the engine, and a
+/// volume is not removed while work refers to it. The jobs therefore index, and a missing device is a panic. Only the
+/// transfer log and a running handler outlive their volume.
 #[derive(Debug, Default)]
 pub(crate) struct Devices {
     by_volume: BTreeMap<u16, Device>,
+}
+
+impl Index<u16> for Devices {
+    type Output = Device;
+
+    #[track_caller]
+    fn index(&self, volume: u16) -> &Device {
+        self.by_volume.get(&volume).expect("work refers only to volumes that exist")
+    }
+}
+
+impl IndexMut<u16> for Devices {
+    #[track_caller]
+    fn index_mut(&mut self, volume: u16) -> &mut Device {
+        self.by_volume.get_mut(&volume).expect("work refers only to volumes that exist")
+    }
 }
 
 impl Devices {

@@ -26,8 +26,8 @@ pub struct IoRequestId(pub u64);
 
 /// A handle for a buffer that the driver owns.
 ///
-/// The buffer of an [`Action::Read`] or [`Action::Gather`] gets the handle `Payload(tag)`. Handles that the
-/// driver creates, for application writes and received data, have [`Payload::FROM_DRIVER`] set.
+/// The buffer of an [`Action::Read`], [`Action::Gather`] or [`Action::Zeroes`] gets the handle `Payload(tag)`.
+/// Handles that the driver creates, for application writes and received data, have [`Payload::FROM_DRIVER`] set.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Payload(pub u64);
 
@@ -194,6 +194,32 @@ pub enum AdminCommand {
 }
 
 impl AdminCommand {
+    /// Returns the volume that the command addresses, or `None` if it addresses the whole resource.
+    pub(crate) fn volume(&self) -> Option<u16> {
+        match *self {
+            Self::Attach { volume, .. }
+            | Self::Detach { volume }
+            | Self::Resize { volume, .. }
+            | Self::ForceDetach { volume }
+            | Self::DiskOptions { volume, .. }
+            | Self::Primary { volume, .. }
+            | Self::PauseSync { volume, .. }
+            | Self::Invalidate { volume }
+            | Self::InvalidateRemote { volume }
+            | Self::Verify { volume, .. }
+            | Self::NewCurrentUuid { volume, .. }
+            | Self::ResumeIo { volume }
+            | Self::Outdate { volume }
+            | Self::Secondary { volume } => Some(volume),
+            Self::ResourceOptions(_)
+            | Self::Connect { .. }
+            | Self::NetOptions(_)
+            | Self::Disconnect { .. }
+            | Self::SuspendIo
+            | Self::FailSuspendedIo => None,
+        }
+    }
+
     /// Whether the command must wait until the initial state exchange is complete. Roles and disk states must
     /// not change between sending the local state and receiving the peer's (`STATE_SENT`,
     /// `SS_IN_TRANSIENT_STATE`).
@@ -480,14 +506,19 @@ pub enum Action {
         /// The request's result. A successful read carries its data.
         outcome: Result<Option<Slice>, RequestError>,
     },
-    /// Creates a buffer of `len` bytes by concatenating `slices` and padding with zeroes.
+    /// Creates a buffer of `len` bytes by concatenating `slices`.
     Gather {
         /// The handle by which the concatenated buffer will be known. As for a disk read, its number is that
         /// of a [`Tag`].
         payload: Payload,
         len: u32,
-        /// The pieces to concatenate into the new buffer. Together they must not exceed its length.
+        /// The pieces to concatenate into the new buffer. Together they have exactly its length.
         slices: Vec<Slice>,
+    },
+    /// Creates a buffer of `len` zeroes, for a peer that cannot zero a range by itself.
+    Zeroes {
+        payload: Payload,
+        len: u32,
     },
     /// Frees a buffer. The engine will not use the handle again.
     Release {

@@ -77,11 +77,17 @@ impl Resource {
     }
 
     /// Removes a volume (`adm_del_minor`). Returns false if it does not exist, has a disk, is Primary, or has
-    /// requests in flight.
+    /// requests or commands in flight.
     pub fn remove_volume(&mut self, volume: u16) -> bool {
-        let is_removable = self.devices.get(volume).is_some_and(|device| {
-            device.state().role == Role::Secondary && device.disk.is_none() && device.leftovers().is_none()
-        });
+        let Some(device) = self.devices.get(volume) else { return false };
+        let is_unused =
+            device.state().role == Role::Secondary && device.disk.is_none() && device.leftovers().is_none();
+        let has_command =
+            self.connection.pending_change.as_ref().is_some_and(|change| change.conflicts_with(volume))
+                || self.role_changes.retries_promotion(volume)
+                || self.fencing.is_for_promotion()
+                || self.waiters.has_work_for(volume);
+        let is_removable = is_unused && !has_command;
         if is_removable {
             self.devices.remove(volume);
         }

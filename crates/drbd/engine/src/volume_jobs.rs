@@ -33,9 +33,9 @@ pub(crate) enum FollowUp {
 }
 
 impl VolumeJobs<'_> {
-    /// Runs one step of a volume's resync. Returns the default if the volume does not exist.
-    pub(crate) fn resync<R: Default>(&mut self, volume: u16, step: impl FnOnce(&mut Resyncer<'_>) -> R) -> R {
-        let Some(device) = self.devices.get_mut(volume) else { return R::default() };
+    /// Runs one step of a volume's resync.
+    pub(crate) fn resync<R>(&mut self, volume: u16, step: impl FnOnce(&mut Resyncer<'_>) -> R) -> R {
+        let device = &mut self.devices[volume];
         let mut then = Vec::new();
         let result = step(&mut Resyncer {
             ctx: self.ctx,
@@ -48,9 +48,9 @@ impl VolumeJobs<'_> {
         result
     }
 
-    /// Runs one step of a volume's online verify. Returns the default if the volume does not exist.
-    pub(crate) fn verify<R: Default>(&mut self, volume: u16, step: impl FnOnce(&mut Verifier<'_>) -> R) -> R {
-        let Some(device) = self.devices.get_mut(volume) else { return R::default() };
+    /// Runs one step of a volume's online verify.
+    pub(crate) fn verify<R>(&mut self, volume: u16, step: impl FnOnce(&mut Verifier<'_>) -> R) -> R {
+        let device = &mut self.devices[volume];
         let mut then = Vec::new();
         let result = step(&mut Verifier {
             ctx: self.ctx,

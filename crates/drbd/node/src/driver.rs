@@ -3,11 +3,11 @@
 
 mod bitmap_packets;
 mod meta_jobs;
+mod payloads;
 mod ports;
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::rc::Rc;
 
 use block::Buffer;
 use drbd_engine::Resource;
@@ -22,6 +22,7 @@ use rustc_hash::FxHashMap;
 use crate::packet_decoder::{PacketDecoder, ReceivedPacket};
 pub use bitmap_packets::BitmapPackets;
 use meta_jobs::MetaJob;
+use payloads::Payloads;
 pub use ports::{Area, Chunk, DiskOp, DiskToken, Ports};
 
 /// Drives one resource's engine: passes events in and executes the resulting actions through `P`.
@@ -38,8 +39,7 @@ pub struct Driver<P> {
     /// ones in the simulator.
     pub ports: P,
     layouts: HashMap<u16, Layout>,
-    payloads: FxHashMap<Payload, Rc<Buffer>>,
-    payload_counter: u64,
+    payloads: Payloads,
     jobs: HashMap<Tag, MetaJob>,
     /// Each volume's meta-data jobs, the running one first. They are serialized because two jobs may write
     /// the same block.
@@ -61,8 +61,7 @@ impl<P: Ports> Driver<P> {
             engine,
             ports,
             layouts: HashMap::new(),
-            payloads: FxHashMap::default(),
-            payload_counter: 0,
+            payloads: Payloads::default(),
             jobs: HashMap::new(),
             job_order: HashMap::new(),
             sockets: FxHashMap::default(),
@@ -81,16 +80,13 @@ impl<P: Ports> Driver<P> {
 
     /// Stores a buffer and returns the handle by which the engine refers to it.
     pub fn store_payload(&mut self, buffer: Buffer) -> Payload {
-        self.payload_counter += 1;
-        let payload = Payload(Payload::FROM_DRIVER | self.payload_counter);
-        self.payloads.insert(payload, Rc::new(buffer));
-        payload
+        self.payloads.store(buffer)
     }
 
     /// Returns the number of data buffers that are stored for the DRBD state machine and that it has not
     /// released yet.
     pub fn payload_count(&self) -> usize {
-        self.payloads.len()
+        self.payloads.count()
     }
 
     /// Registers a newly connected socket and notifies the engine.
@@ -205,7 +201,7 @@ impl<P: Ports> Driver<P> {
         }
         let outcome = outcome.map(|buffer| {
             if let Some(buffer) = buffer {
-                self.payloads.insert(Payload(tag.0), Rc::new(buffer));
+                self.payloads.insert(Payload(tag.0), buffer);
             }
         });
         self.handle(Event::IoDone { tag, outcome });
@@ -229,32 +225,19 @@ impl<P: Ports> Driver<P> {
         self.actions = actions;
     }
 
-    fn chunk(&self, slice: Slice) -> Option<Chunk> {
-        let buffer = Rc::clone(self.payloads.get(&slice.payload)?);
-        Some(Chunk { buffer, offset: slice.offset as usize, len: slice.len as usize })
-    }
-
-    fn take_chunk(&mut self, slice: Slice) -> Option<Chunk> {
-        let buffer = self.payloads.remove(&slice.payload)?;
-        Some(Chunk { buffer, offset: slice.offset as usize, len: slice.len as usize })
-    }
-
     /// Computes or compares a digest of `data`, or tests it for zeroes. The DRBD state machine delegates this
     /// because it never sees data. It runs on the calling thread; the limit on requests in flight bounds the
     /// work.
     fn inspect(&mut self, data: Option<Slice>, question: Inspection) -> InspectionResult {
-        let chunk = data.and_then(|slice| self.chunk(slice));
+        let chunk = data.map(|slice| self.payloads.chunk(slice));
         match question {
             Inspection::Digest(alg) => {
                 let digest = chunk.map_or_else(|| vec![0; alg.bytes()], |chunk| alg.of(chunk.bytes()));
                 InspectionResult::Digest(self.store_payload(Buffer::copy_of(&digest)), digest.len() as u32)
             }
             Inspection::HasDigest(alg, expected) => {
-                let expected = self.payloads.get(&expected);
-                let has = chunk.zip(expected).is_some_and(|(chunk, expected)| {
-                    expected.get(..).is_some_and(|expected| alg.of(chunk.bytes()) == expected)
-                });
-                InspectionResult::Is(has)
+                let expected = self.payloads.buffer(expected);
+                InspectionResult::Is(chunk.is_some_and(|chunk| alg.of(chunk.bytes()) == expected[..]))
             }
             Inspection::IsZero => InspectionResult::Is(chunk.is_some_and(|chunk| is_zero(chunk.bytes()))),
         }
@@ -266,14 +249,14 @@ impl<P: Ports> Driver<P> {
                 if into.is_some_and(|request| {
                     self.ports.read_into_request(volume, DiskToken::data(tag), request, range)
                 }) {
-                    return;
+                    return self.payloads.mark_in_place(Payload(tag.0));
                 }
                 let buffer = Buffer::new(range.bytes() as usize);
                 let op = DiskOp::Read { offset: range.byte_offset(), buffer };
                 self.ports.submit_disk_op(volume, Area::Data, DiskToken::data(tag), op);
             }
             Action::Write { tag, volume, range, data, fua } => {
-                let data = self.chunk(data).expect("the engine writes only bytes it has not released");
+                let data = self.payloads.chunk(data);
                 assert_eq!(data.len as u64, range.bytes(), "a write is as long as its range");
                 let op = DiskOp::Write { offset: range.byte_offset(), data, fua };
                 self.ports.submit_disk_op(volume, Area::Data, DiskToken::data(tag), op);
@@ -294,7 +277,7 @@ impl<P: Ports> Driver<P> {
             Action::StopListening => self.ports.stop_listening(),
             Action::Dial { local, peer, sockets } => self.ports.connect(local, peer, sockets),
             Action::Send { socket, volume, packet, data } => {
-                let data = data.and_then(|slice| self.chunk(slice));
+                let data = data.map(|slice| self.payloads.chunk(slice));
                 let bytes = data.as_ref().map_or(0, |chunk| chunk.len);
                 // The buffer is a private copy, so the application cannot change it between computing the
                 // digest and sending.
@@ -327,23 +310,16 @@ impl<P: Ports> Driver<P> {
                 self.ports.close(socket, drain);
             }
             Action::Complete { volume, request, outcome } => {
-                // The frontend takes ownership of a read's buffer, which avoids a copy.
-                let outcome = outcome.map(|slice| slice.and_then(|slice| self.take_chunk(slice)));
+                let outcome = outcome.map(|slice| slice.and_then(|slice| self.payloads.take_read(slice)));
                 self.ports.complete(volume, request, outcome);
             }
-            Action::Gather { payload, len, slices } => {
+            Action::Gather { payload, len, slices } => self.payloads.gather(payload, len, &slices),
+            Action::Zeroes { payload, len } => {
                 let mut buffer = Buffer::new(len as usize);
-                let mut filled = 0;
-                for chunk in slices.into_iter().filter_map(|slice| self.chunk(slice)) {
-                    buffer[filled..filled + chunk.len].copy_from_slice(chunk.bytes());
-                    filled += chunk.len;
-                }
-                buffer[filled..].fill(0);
-                self.payloads.insert(payload, Rc::new(buffer));
+                buffer.fill(0);
+                self.payloads.insert(payload, buffer);
             }
-            Action::Release { payload } => {
-                self.payloads.remove(&payload);
-            }
+            Action::Release { payload } => self.payloads.release(payload),
             Action::Reply { ticket, outcome } => self.ports.complete_command(ticket, outcome),
             Action::DropDisk { volume } => {
                 self.fail_jobs(volume);

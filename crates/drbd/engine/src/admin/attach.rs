@@ -56,7 +56,7 @@ impl Attacher<'_> {
     /// Attaches a disk whose metadata the driver has read.
     pub(super) fn attach(&mut self, ticket: CommandId, volume: u16, found: FoundDisk, options: DiskOptions) {
         let connected = self.connection.state() >= C::Connected;
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if device.disk.is_some() || device.resize.is_active() {
             return self.ctx.reply(ticket, Err(refused(code::DISK_CONFIGURED)));
         }
@@ -145,7 +145,7 @@ impl Attacher<'_> {
         }
         // The bits taken from the activity log must be durable before the log is reinitialized.
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         device.write_bitmap(ctx, DiskOpKind::BitmapPages);
         let blocks = fresh.into_iter().map(MetaBlock::ActivityLog).collect();
         device.meta_job(
@@ -154,10 +154,9 @@ impl Attacher<'_> {
             vec![MetaStep::Flush, MetaStep::Write(blocks), MetaStep::Flush],
         );
         self.resizer().set_size(volume, size);
-        let Some(state) = self.devices.state(volume) else { return };
-        if let Some(device) = self.devices.get_mut(volume) {
-            device.uuid_exchange.disk_attached();
-        }
+        let state = self.devices[volume].state();
+        let device = &mut self.devices[volume];
+        device.uuid_exchange.disk_attached();
         let next = if connected {
             State { disk: D::Negotiating, ..state }
         } else {

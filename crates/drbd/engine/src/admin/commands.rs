@@ -14,6 +14,10 @@ use crate::jobs::Commands;
 
 impl Commands<'_> {
     pub(crate) fn run(&mut self, ticket: CommandId, command: AdminCommand) {
+        if command.volume().is_some_and(|volume| !self.devices.contains(volume)) {
+            // The volume was removed while the command waited.
+            return self.ctx.reply(ticket, Err(refused(code::MINOR_INVALID)));
+        }
         match command {
             AdminCommand::Attach { volume, disk, options } => {
                 self.attacher().attach(ticket, volume, *disk, options)
@@ -24,9 +28,8 @@ impl Commands<'_> {
                 self.resizer().resize(ticket, volume, resize_params)
             }
             AdminCommand::DiskOptions { volume, options } => {
-                if let Some(device) = self.devices.get_mut(volume)
-                    && let Some(disk) = &mut device.disk
-                {
+                let device = &mut self.devices[volume];
+                if let Some(disk) = &mut device.disk {
                     let fences = options.fencing != DONT_CARE;
                     disk.options = options;
                     device.set_fences(fences);

@@ -25,7 +25,7 @@ const DISK_MASK: u32 = 15;
 
 impl Detacher<'_> {
     pub(super) fn detach(&mut self, ticket: CommandId, volume: u16) {
-        let Some(device) = self.devices.get(volume) else { return };
+        let device = &self.devices[volume];
         if device.disk.is_none() {
             return self.ctx.reply(ticket, Ok(Vec::new()));
         }
@@ -46,7 +46,7 @@ impl Detacher<'_> {
     }
 
     fn check_detach(&self, volume: u16) -> Result<(), i32> {
-        let Some(os) = self.devices.state(volume) else { return Ok(()) };
+        let os = self.devices[volume].state();
         let next = State::sanitized(State { disk: D::Diskless, ..os });
         os.check(next, self.devices.primaries(self.connection), self.connection.is_exchanging_state())
     }
@@ -58,9 +58,8 @@ impl Detacher<'_> {
         if reply >= code::SUCCESS && self.connection.is_open() {
             // The peer already considers the disk failed. Send it the real state.
             let Self { devices, ctx, connection, .. } = self;
-            if let Some(device) = devices.get(volume) {
-                device.send_state(ctx, connection);
-            }
+            let device = &devices[volume];
+            device.send_state(ctx, connection);
         }
         self.ctx.reply(ticket, Err(refused(error_code)));
     }
@@ -69,11 +68,10 @@ impl Detacher<'_> {
     /// current metadata.
     fn sync_and_detach(&mut self, ticket: CommandId, volume: u16) {
         let Self { devices, ctx, .. } = self;
-        if let Some(device) = devices.get_mut(volume) {
-            device.write_bitmap(ctx, DiskOpKind::BitmapPages);
-            if let Some(disk) = &mut device.disk {
-                disk.mark_dirty();
-            }
+        let device = &mut devices[volume];
+        device.write_bitmap(ctx, DiskOpKind::BitmapPages);
+        if let Some(disk) = &mut device.disk {
+            disk.mark_dirty();
         }
         self.metadata_writer().when_durable(volume, OnDurable::Detach { ticket });
     }

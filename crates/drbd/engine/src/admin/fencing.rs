@@ -204,7 +204,7 @@ impl Fencer<'_> {
 
     /// Runs `unfence-peer` on the sync source after a resync, once all volumes are UpToDate on both nodes.
     pub(crate) fn unfence_if_in_sync(&mut self, volume: u16) {
-        let fenced = self.devices.get(volume).is_some_and(|d| d.fencing() != DONT_CARE);
+        let fenced = self.devices[volume].fencing() != DONT_CARE;
         let equal =
             self.devices.iter().all(|d| d.state().disk == D::UpToDate && d.state().pdsk == D::UpToDate);
         if fenced && equal {
@@ -215,7 +215,7 @@ impl Fencer<'_> {
     /// Handles the `outdate` command. It has no effect while Connected, because the data is as current as the
     /// peer's.
     pub(super) fn outdate(&mut self, ticket: CommandId, volume: u16) {
-        let Some(os) = self.devices.state(volume) else { return };
+        let os = self.devices[volume].state();
         if os.disk == D::Inconsistent {
             // Upstream refuses this only while disconnected. While connected, the Inconsistent disk would
             // become UpToDate.

@@ -35,7 +35,7 @@ impl HandlerRunner<'_> {
         after: Continuation,
     ) -> Option<HandlerRun> {
         let subject = match volume {
-            Some(volume) => Subject::Minor(self.devices.get(volume)?.minor()),
+            Some(volume) => Subject::Minor(self.devices[volume].minor()),
             None => Subject::Resource(self.ctx.name().to_owned()),
         };
         let Some(run) = self.handlers.start(Running { handler, subject: subject.clone(), after }) else {

@@ -106,7 +106,7 @@ impl NetSettings<'_> {
     /// Handles `P_SYNC_PARAM`. During the handshake the peer's `verify-alg` and `csums-alg` must match. Later
     /// changes are adopted.
     pub(crate) fn sync_param_received(&mut self, volume: u16, theirs: &SyncParam) {
-        let Some(conn) = self.devices.get(volume).map(|d| d.state().conn) else { return };
+        let conn = self.devices[volume].state().conn;
         let protocol = self.connection.agreed().protocol;
         let ours = self.connection.options().clone();
         let settings = [

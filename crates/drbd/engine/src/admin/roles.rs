@@ -30,6 +30,11 @@ impl RoleChanges {
         self.demotion.is_some()
     }
 
+    /// Whether a promotion of `volume` waits for its second attempt.
+    pub fn retries_promotion(&self, volume: u16) -> bool {
+        self.promotion_retry.is_some_and(|(_, promotion)| promotion.volume == volume)
+    }
+
     pub fn retry_deadline(&self) -> Option<Instant> {
         self.promotion_retry.map(|(at, _)| at)
     }
@@ -37,7 +42,7 @@ impl RoleChanges {
 
 impl Roles<'_> {
     pub(super) fn promote(&mut self, promotion: Promotion) {
-        let Some(role) = self.devices.get(promotion.volume).map(|d| d.state().role) else { return };
+        let role = self.devices[promotion.volume].state().role;
         if role == Role::Primary {
             return self.ctx.reply(promotion.ticket, Ok(Vec::new()));
         }
@@ -63,7 +68,7 @@ impl Roles<'_> {
     /// obstacle is that the peer is not outdated, and asks a connected peer for consent.
     pub(crate) fn promote_after_fencing(&mut self, promotion: Promotion, fenced: FenceResult) {
         let Promotion { ticket, volume, .. } = promotion;
-        let Some(os) = self.devices.state(volume) else { return };
+        let os = self.devices[volume].state();
         let is_forced = match self.as_primary(os, promotion.force, fenced) {
             Ok((_, is_forced)) => is_forced,
             Err(code::TWO_PRIMARIES) if !promotion.is_retry => {
@@ -105,7 +110,8 @@ impl Roles<'_> {
         }
         self.promote_now(promotion, FenceResult::NotRun);
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(device) = devices.get(promotion.volume).filter(|d| d.state().role != Role::Primary) {
+        let device = &devices[promotion.volume];
+        if device.state().role != Role::Primary {
             // The promotion failed locally after all, and the peer already considers this node Primary.
             device.send_state(ctx, connection);
         }
@@ -113,7 +119,7 @@ impl Roles<'_> {
 
     /// Promotes the volume, once the peer has agreed or is not connected.
     fn promote_now(&mut self, Promotion { ticket, volume, force, .. }: Promotion, fenced: FenceResult) {
-        let Some(os) = self.devices.state(volume) else { return };
+        let os = self.devices[volume].state();
         let (ns, is_forced) = match self.as_primary(os, force, fenced) {
             Ok(found) => found,
             Err(error_code) => return self.ctx.reply(ticket, Err(refused(error_code))),
@@ -125,7 +131,7 @@ impl Roles<'_> {
         if is_forced {
             self.ctx.log(Level::Warning, "Forced to consider local data as UpToDate!");
         }
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let alone = device.state().conn < C::Connected || device.state().pdsk <= D::Failed;
         let needs_new_generation = device.disk.as_ref().is_some_and(|d| d.uuids.needs_new_generation());
         if is_forced || (alone && needs_new_generation) {
@@ -136,7 +142,8 @@ impl Roles<'_> {
             disk.mark_dirty();
         }
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(device) = devices.get_mut(volume).filter(|_| connection.is_open()) {
+        if connection.is_open() {
+            let device = &mut devices[volume];
             if is_forced {
                 device.send_uuids(ctx, connection);
             }
@@ -171,7 +178,7 @@ impl Roles<'_> {
     }
 
     pub(super) fn demote(&mut self, ticket: CommandId, volume: u16) {
-        let Some(role) = self.devices.get(volume).map(|d| d.state().role) else { return };
+        let role = self.devices[volume].state().role;
         if role != Role::Primary {
             return self.ctx.reply(ticket, Ok(Vec::new()));
         }
@@ -186,18 +193,18 @@ impl Roles<'_> {
     pub(crate) fn finish_demotion(&mut self) {
         let Some(demotion) = &mut self.role_changes.demotion else { return };
         let volume = demotion.volume;
-        if self.devices.get(volume).is_some_and(|d| d.requests.is_busy()) {
+        if self.devices[volume].requests.is_busy() {
             return;
         }
         if !demotion.flushing {
             demotion.flushing = true;
             self.flusher().begin_flush(volume, None);
         }
-        if self.devices.get(volume).is_some_and(|d| !d.requests.pending_flushes().is_empty()) {
+        if !self.devices[volume].requests.pending_flushes().is_empty() {
             return;
         }
         let Some(Demotion { ticket, .. }) = self.role_changes.demotion.take() else { return };
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if let Some(disk) = &mut device.disk {
             let current = disk.uuids.current();
             disk.uuids.set_current(current, Role::Secondary);
@@ -206,7 +213,8 @@ impl Roles<'_> {
         let state = device.state();
         self.transitions().apply(volume, State { role: Role::Secondary, ..state });
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(device) = devices.get(volume).filter(|_| connection.is_open()) {
+        if connection.is_open() {
+            let device = &devices[volume];
             device.send_state(ctx, connection);
         }
         self.metadata_writer().when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });

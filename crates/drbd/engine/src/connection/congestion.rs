@@ -47,7 +47,7 @@ impl Congestion<'_> {
     pub(crate) fn check(&mut self, volume: u16) {
         let options = self.connection.configuration().map(|c| &c.options);
         let Some(options) = options.filter(|options| options.on_congestion != BLOCK) else { return };
-        let Some(device) = self.devices.get(volume) else { return };
+        let device = &self.devices[volume];
         let state = device.state();
         let is_established = matches!(state.conn, C::Connected | C::SyncSource | C::PausedSyncS);
         let is_mirrored = (is_established || is_verifying(state.conn))
@@ -71,7 +71,7 @@ impl Congestion<'_> {
 
     /// In state Ahead, starts the resync once no write to the peer is in flight.
     pub(crate) fn catch_up_if_due(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let is_drained =
             self.connection.transfer_log.sectors_of(volume) == 0 && !device.resync_setup.awaits_handler();
         match device.catch_up.poll(

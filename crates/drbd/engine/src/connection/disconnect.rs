@@ -90,9 +90,8 @@ impl Disconnector<'_> {
         if reply == code::SUCCESS {
             self.connection.enter_state(C::TearDown);
             for volume in self.devices.volumes() {
-                if let Some(state) = self.devices.state(volume) {
-                    self.transitions().apply(volume, after(state));
-                }
+                let state = self.devices[volume].state();
+                self.transitions().apply(volume, after(state));
             }
         }
     }
@@ -109,7 +108,7 @@ impl Disconnector<'_> {
         if outdates != Outdates::Neither {
             self.connection.enter_state(C::Disconnecting);
             for volume in self.devices.volumes() {
-                let Some(state) = self.devices.state(volume) else { continue };
+                let state = self.devices[volume].state();
                 let next = match outdates {
                     Outdates::Local => State { disk: state.disk.min(D::Outdated), ..state },
                     // This includes a diskless peer: after the disconnect its disk would be DUnknown and need

@@ -12,6 +12,20 @@ use crate::request::fragment::IoState;
 use crate::request::peer_requests::ReadKind;
 use crate::verify::run::verify_alg;
 
+/// Whether a packet on the data socket addresses one volume, and not the connection.
+fn concerns_volume(packet: &Packet) -> bool {
+    !matches!(
+        packet,
+        Packet::Barrier { .. }
+            | Packet::UnplugRemote
+            | Packet::DelayProbe { .. }
+            | Packet::AuthChallenge(_)
+            | Packet::Protocol(_)
+            | Packet::ProtocolUpdate(_)
+            | Packet::ConnStChgReq { .. }
+    )
+}
+
 impl Receiver<'_> {
     pub(crate) fn packet_received(
         &mut self,
@@ -103,8 +117,8 @@ impl Receiver<'_> {
             }
             return;
         }
-        if let Some(PacketData { payload, .. }) = payload.filter(|_| !self.devices.contains(volume)) {
-            self.ctx.out.push(Action::Release { payload });
+        if concerns_volume(&packet) && !self.devices.contains(volume) {
+            self.ctx.out.extend(payload.map(|data| Action::Release { payload: data.payload }));
             return self.teardown().protocol_error("packet for a volume that is not configured on this node");
         }
         match packet {
@@ -187,6 +201,10 @@ impl Receiver<'_> {
 
     fn on_meta_socket(&mut self, volume: u16, mut packet: Packet) {
         let sequence = sequenced_ack_mut(&mut packet).map(|ack| ack.seq_num);
+        if sequence.is_some() && !self.devices.contains(volume) {
+            // The acknowledgement was in flight when its volume was removed.
+            return;
+        }
         self.dispatch_meta_packet(volume, packet);
         if let Some(sequence) = sequence {
             self.peer_writer().ack_sequence_received(volume, sequence);
@@ -251,7 +269,7 @@ impl Receiver<'_> {
 
     fn out_of_sync_received(&mut self, volume: u16, sector: u64, blksize: u32) {
         let range = units::SectorRange::new(sector, u64::from(blksize) / 512);
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if sector.checked_add(range.count).is_none_or(|end| end > device.size_sectors()) {
             return self.teardown().protocol_error("OutOfSync beyond the device");
         }

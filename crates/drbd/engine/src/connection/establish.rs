@@ -27,9 +27,8 @@ impl Connector<'_> {
     pub(super) fn set_connection_state(&mut self, conn: C) {
         self.connection.enter_state(conn);
         for volume in self.devices.volumes() {
-            if let Some(state) = self.devices.state(volume) {
-                self.transitions().apply(volume, State { conn, ..state });
-            }
+            let state = self.devices[volume].state();
+            self.transitions().apply(volume, State { conn, ..state });
         }
     }
 

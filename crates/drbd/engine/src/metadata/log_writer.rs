@@ -53,7 +53,7 @@ impl ActivityLogWriter<'_> {
 
     fn write_unit_if_due(&mut self, volume: u16, unit: Unit) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let is_primary = device.state().role == Role::Primary;
         let Some(disk) = &mut device.disk else { return };
         // A promotion is answered only when the flag is durable, but a Primary's I/O continues through an attach.
@@ -90,7 +90,7 @@ impl ActivityLogWriter<'_> {
 
     /// Handles the completion of a transaction, and continues the writes that waited for it.
     pub(crate) fn transaction_written(&mut self, volume: u16, unit: Unit, outcome: Result<(), IoFault>) {
-        let Some(disk) = self.devices.get_mut(volume).and_then(|d| d.disk.as_mut()) else { return };
+        let Some(disk) = self.devices[volume].disk.as_mut() else { return };
         let admitted = disk.activity_log.active_mut(unit).committed();
         if outcome.is_err() {
             self.disk_failures().disk_failed(volume);

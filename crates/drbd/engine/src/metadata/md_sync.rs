@@ -95,7 +95,7 @@ impl MetadataWriter<'_> {
     /// Writes a volume's superblock if it is dirty and no superblock write is in flight.
     pub(crate) fn write_superblock(&mut self, volume: u16) {
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         device.refresh_superblock();
         let Some(disk) = &mut device.disk else { return };
         let Some(version) = disk.sync.begin_write() else { return };
@@ -107,17 +107,15 @@ impl MetadataWriter<'_> {
     /// Defers `then` until the volume's current superblock is durable. Without a disk it runs at the end of
     /// this event.
     pub(crate) fn when_durable(&mut self, volume: u16, then: OnDurable) {
-        let version = self.devices.get_mut(volume).map_or(0, |device| {
-            device.refresh_superblock();
-            device.disk.as_ref().map_or(0, |disk| disk.sync.version())
-        });
+        let device = &mut self.devices[volume];
+        device.refresh_superblock();
+        let version = device.disk.as_ref().map_or(0, |disk| disk.sync.version());
         self.waiters.push(DurableWaiter { volume, version, then });
     }
 
     pub(crate) fn write_dirty_bitmap(&mut self, volume: u16) {
         let Self { devices, ctx, .. } = self;
-        if let Some(device) = devices.get_mut(volume) {
-            device.write_bitmap(ctx, DiskOpKind::BitmapPages);
-        }
+        let device = &mut devices[volume];
+        device.write_bitmap(ctx, DiskOpKind::BitmapPages);
     }
 }

@@ -100,7 +100,7 @@ impl Resizer<'_> {
     /// Validates and starts a `resize` command, or queues it behind the resize in progress.
     pub(crate) fn resize(&mut self, ticket: CommandId, volume: u16, params: ResizeParams) {
         let protocol = self.connection.agreed().protocol;
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if device.resize.is_active() {
             return device.resize.queue_command(ticket, params);
         }
@@ -117,7 +117,7 @@ impl Resizer<'_> {
             Ok(Some(plan)) => self.begin_resize(volume, plan, ResizeCause::Command { ticket, flags }),
             Ok(None) => self.finish_resize_command(volume, ticket, flags, false),
             Err(error_code) => {
-                if let Some(disk) = self.devices.get_mut(volume).and_then(|d| d.disk.as_mut()) {
+                if let Some(disk) = self.devices[volume].disk.as_mut() {
                     disk.options.size_sectors = previous_size;
                 }
                 self.ctx.reply(ticket, Err(refused(error_code)));
@@ -134,7 +134,7 @@ impl Resizer<'_> {
         al: Option<AlSize>,
     ) -> Result<Option<ResizePlan>, i32> {
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return Ok(None) };
+        let device = &mut devices[volume];
         let (state, known) = (device.state(), device.size_sectors());
         let Some(disk) = &device.disk else { return Ok(None) };
         let layout = match al {
@@ -166,7 +166,7 @@ impl Resizer<'_> {
     }
 
     pub(super) fn begin_resize(&mut self, volume: u16, plan: ResizePlan, cause: ResizeCause) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let before = device.size_sectors();
         device.resize.begin(Resizing { plan, cause, before });
         self.resize_if_drained(volume);
@@ -177,7 +177,7 @@ impl Resizer<'_> {
     /// is deferred behind the resize.
     pub(crate) fn resize_if_drained(&mut self, volume: u16) {
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let Some(plan) = device.resize.unwritten_plan() else { return };
         let is_drained = !device.requests.is_using_disk()
             && device.peer_writes.count() == 0
@@ -196,13 +196,13 @@ impl Resizer<'_> {
         if outcome.is_err() {
             self.disk_failures().disk_failed(volume);
         }
-        if self.devices.get(volume).is_some_and(|d| d.resize.awaits_job(tag)) {
+        if self.devices[volume].resize.awaits_job(tag) {
             self.finish_resize(volume, outcome.is_ok());
         }
     }
 
     fn finish_resize(&mut self, volume: u16, is_written: bool) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let Some(Resizing { plan, cause, before }) = device.resize.finish() else { return };
         let is_written = is_written && device.disk.is_some();
         if is_written && before != plan.size {
@@ -216,7 +216,7 @@ impl Resizer<'_> {
             ResizeCause::Command { ticket, .. } => self.ctx.reply(ticket, Err(refused(code::IO_MD_DISK))),
             ResizeCause::Peer(peer_sizes) => self.peer_size_applied(volume, peer_sizes, grew),
         }
-        let next = self.devices.get_mut(volume).and_then(|d| d.resize.next_command());
+        let next = self.devices[volume].resize.next_command();
         if let Some((ticket, params)) = next {
             self.resize(ticket, volume, params);
         }
@@ -225,7 +225,8 @@ impl Resizer<'_> {
     /// Finishes a `resize` command and sends the new size to the peer, which replies with its own.
     fn finish_resize_command(&mut self, volume: u16, ticket: CommandId, flags: u16, grew: bool) {
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(device) = devices.get_mut(volume).filter(|d| d.state().conn == C::Connected) {
+        let device = &mut devices[volume];
+        if device.state().conn == C::Connected {
             if grew {
                 device.resize.resync_after_peer_size();
             }

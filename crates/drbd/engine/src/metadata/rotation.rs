@@ -21,7 +21,7 @@ impl UuidRotator<'_> {
     /// durable.
     pub(crate) fn new_current_generation(&mut self, volume: u16) {
         let random = self.ctx.random_u64();
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let role = device.state().role;
         let Some(disk) = &mut device.disk else { return };
         if disk.uuids.counts_from_resync() {
@@ -43,7 +43,7 @@ impl UuidRotator<'_> {
     /// Generates the new UUIDs that were postponed while I/O was suspended for fencing.
     pub(crate) fn generate_due_uuids(&mut self) {
         for volume in self.devices.volumes() {
-            let Some(device) = self.devices.get_mut(volume) else { continue };
+            let device = &mut self.devices[volume];
             if !device.exposed.take_postponed_uuid() {
                 continue;
             }
@@ -51,9 +51,8 @@ impl UuidRotator<'_> {
                 self.new_current_generation(volume);
             } else {
                 let random = self.ctx.random_u64();
-                if let Some(device) = self.devices.get_mut(volume) {
-                    device.exposed.new_generation(random);
-                }
+                let device = &mut self.devices[volume];
+                device.exposed.new_generation(random);
                 let text =
                     "Resumed without access to data; please tear down before attempting to re-configure.";
                 self.ctx.log(Level::Warning, text);
@@ -71,7 +70,7 @@ impl UuidRotator<'_> {
                 device.state().role == Role::Primary
                     && disk.is_some_and(|disk| disk.uuids.needs_new_generation())
             };
-            if self.devices.get(volume).is_some_and(is_shared) {
+            if is_shared(&self.devices[volume]) {
                 self.new_current_generation(volume);
             }
         }
@@ -80,7 +79,7 @@ impl UuidRotator<'_> {
     /// Generates a new current UUID on a disconnected Primary that gets its disk back. While this node was
     /// diskless, its peer performed its I/O and may have generated a UUID that this node never learned of.
     pub(crate) fn new_uuid_if_disconnected(&mut self, volume: u16) {
-        let Some(device) = self.devices.get(volume) else { return };
+        let device = &self.devices[volume];
         let state = device.state();
         let needs_another = device.disk.as_ref().is_some_and(|d| d.uuids.needs_new_generation());
         let alone = state.conn < C::Connected && state.disk == D::UpToDate;

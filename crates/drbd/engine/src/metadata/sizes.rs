@@ -62,7 +62,7 @@ impl Device {
 
 impl Resizer<'_> {
     /// Records the measured disk sizes. External metadata never moves, so the new capacity then applies at
-    /// once.
+    /// once. The volume may have been detached or removed since the driver last used it.
     pub(crate) fn disk_measured(&mut self, volume: u16, sizes: DiskSizes) {
         let Some(disk) = self.devices.get_mut(volume).and_then(|d| d.disk.as_mut()) else { return };
         disk.sizes = sizes;
@@ -73,9 +73,7 @@ impl Resizer<'_> {
 
     /// Handles the peer's `P_SIZES`.
     pub(crate) fn sizes_received(&mut self, volume: u16, sizes: Sizes) {
-        let Some(device) = self.devices.get_mut(volume) else {
-            return self.teardown().protocol_error("packet for a volume that is not configured on this node");
-        };
+        let device = &mut self.devices[volume];
         let block_bytes = device.block_bytes();
         device.peer_disk.update(&sizes);
         device.warn_if_blocks_grew(self.ctx, block_bytes);
@@ -88,7 +86,7 @@ impl Resizer<'_> {
 
     fn sizes_received_with_disk(&mut self, volume: u16, sizes: Sizes) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let (state, known) = (device.state(), device.size_sectors());
         let Some(disk) = &mut device.disk else { return };
         let (own, configured) = (disk.capacity_sectors(), disk.options.size_sectors);
@@ -132,7 +130,7 @@ impl Resizer<'_> {
     /// A diskless node adopts the peer's device size, not its disk's capacity: the detached local disk may be
     /// the smaller one.
     fn sizes_received_diskless(&mut self, volume: u16, sizes: Sizes) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let (role, known) = (device.state().role, device.size_sectors());
         let new = [sizes.c_size, sizes.u_size, sizes.d_size].into_iter().find(|&s| s != 0).unwrap_or(0);
         if new != 0 && new != known {
@@ -165,7 +163,7 @@ impl Resizer<'_> {
     /// added space.
     pub(super) fn peer_size_applied(&mut self, volume: u16, peer_sizes: PeerSizes, grew: bool) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let disk_changed = device.disk.as_mut().is_some_and(|disk| {
             std::mem::replace(&mut disk.known_bytes, disk.sizes.data_bytes) != disk.sizes.data_bytes
         });
@@ -192,7 +190,7 @@ impl Resizer<'_> {
 
     /// Starts the resync of the added space after both nodes have grown. The Primary is the source.
     fn resync_after_growth(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let state = device.state();
         self.ctx.info("Resync of new storage after online grow");
         let is_source = if state.role == state.peer {
@@ -210,7 +208,7 @@ impl Resizer<'_> {
 
     /// Starts the resync of space that was added while a disk was detached, once both disks are attached.
     pub(crate) fn resync_after_negotiation(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if device.resize.take_resync_after_negotiation(device.state()) && device.state().conn == C::Connected
         {
             self.resync_after_growth(volume);
@@ -219,13 +217,13 @@ impl Resizer<'_> {
 
     /// Sets the device size and reports it to the driver.
     pub(crate) fn set_size(&mut self, volume: u16, sectors: u64) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         device.set_size(sectors);
         self.report_size(volume);
     }
 
     pub(super) fn report_size(&mut self, volume: u16) {
-        let Some(device) = self.devices.get(volume) else { return };
+        let device = &self.devices[volume];
         let (minor, sectors) = (device.minor(), device.size_sectors());
         self.ctx.info(format_args!("drbd{minor}: size = {} KB", sectors / 2));
         self.ctx.out.push(Action::Resized { volume, sectors });

@@ -47,10 +47,14 @@ impl DurableWaiters {
         self.waiters.is_empty()
     }
 
+    pub fn has_work_for(&self, volume: u16) -> bool {
+        self.waiters.iter().any(|waiter| waiter.volume == volume)
+    }
+
     /// Removes and returns the work whose superblock version is durable, or whose disk is gone.
     pub fn take_ready(&mut self, devices: &Devices) -> Vec<DurableWaiter> {
         let is_ready = |waiter: &mut DurableWaiter| {
-            let disk = devices.get(waiter.volume).and_then(|d| d.disk.as_ref());
+            let disk = devices[waiter.volume].disk.as_ref();
             disk.is_none_or(|disk| disk.sync.is_durable(waiter.version))
         };
         self.waiters.extract_if(.., is_ready).collect()

@@ -106,7 +106,7 @@ impl Completions<'_> {
 
     /// Handles the completion of a superblock write.
     fn superblock_written(&mut self, volume: u16, version: u64, outcome: Result<(), IoFault>) {
-        if let Some(disk) = self.devices.get_mut(volume).and_then(|d| d.disk.as_mut()) {
+        if let Some(disk) = self.devices[volume].disk.as_mut() {
             disk.sync.write_done(version, outcome);
         }
         if outcome.is_err() {
@@ -141,9 +141,8 @@ impl Completions<'_> {
 
     /// Handles the local disk's completion of an application flush.
     fn local_flush_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
-        if let Some(device) = self.devices.get_mut(volume) {
-            device.requests.local_flush_done(tag, outcome);
-        }
+        let device = &mut self.devices[volume];
+        device.requests.local_flush_done(tag, outcome);
         if outcome.is_err() {
             self.disk_failures().disk_failed(volume);
         }

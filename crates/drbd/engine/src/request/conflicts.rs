@@ -29,7 +29,7 @@ impl PeerWriter<'_> {
     pub(super) fn sequence_peer_write(&mut self, volume: u16, tag: Tag) {
         let must_sequence = self.connection.sockets.resolves_conflicts() && self.connection.two_primaries();
         let now = self.ctx.now;
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let Some(sequence) = device.peer_writes.get(tag).map(|write| write.sequence) else { return };
         if must_sequence {
             device.peer_writes.await_sequence(tag, now);
@@ -42,15 +42,13 @@ impl PeerWriter<'_> {
     /// Records the sequence number of a processed acknowledgement, and admits the peer writes that waited for
     /// it.
     pub(crate) fn ack_sequence_received(&mut self, volume: u16, sequence: u32) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         device.peer_writes.update_peer_seq(sequence);
         self.admit_early_writes(volume);
     }
 
     fn admit_early_writes(&mut self, volume: u16) {
-        while let Some(tag) =
-            self.devices.get_mut(volume).and_then(|d| d.peer_writes.next_in_sequence(self.ctx.now))
-        {
+        while let Some(tag) = self.devices[volume].peer_writes.next_in_sequence(self.ctx.now) {
             self.admit_peer_write(volume, tag);
         }
     }
@@ -61,7 +59,7 @@ impl PeerWriter<'_> {
     /// application writes. Writes from a diskless peer, and writes that were acknowledged on receipt
     /// (protocol B), still proceed.
     pub(crate) fn drop_unwritten_peer_writes(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let OrphanedWrites { dropped, early, conflicting } = device.peer_writes.connection_lost();
         let (waiting, mut admitted) = device
             .locks
@@ -93,7 +91,7 @@ impl PeerWriter<'_> {
     /// first waits until all overlapping local writes are acknowledged.
     pub(super) fn peer_write_locked(&mut self, volume: u16, tag: Tag) {
         let resolves = self.connection.sockets.resolves_conflicts();
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if !resolves && device.peer_writes.conflicts(tag, &device.requests.unacked_ranges()) {
             device.peer_writes.await_conflict(tag);
             return;
@@ -103,7 +101,7 @@ impl PeerWriter<'_> {
 
     /// Starts the peer writes that no longer overlap an unacknowledged local write.
     pub(crate) fn resume_conflicting_writes(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         for tag in device.peer_writes.take_resolved(|| device.requests.unacked_ranges()) {
             self.start_peer_write(volume, tag);
         }
@@ -120,7 +118,7 @@ impl Writer<'_> {
     pub(crate) fn fragment_rejected(&mut self, volume: u16, ack: BlockAck, may_be_covered: bool) {
         let tag = Tag(ack.block_id);
         let Self { devices, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let Some(fragment) = device.requests.fragment_mut(tag).filter(|f| f.awaits_ack_since().is_some())
         else {
             return self

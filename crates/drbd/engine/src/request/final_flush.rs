@@ -30,7 +30,7 @@ impl EpochFlusher<'_> {
 
     /// Issues a volume's scheduled flush once no write of the peer is in flight.
     pub(crate) fn issue_final_flush(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let Some(disk) = device.disk.as_mut().filter(|disk| disk.final_flush == FinalFlush::Due) else {
             return;
         };
@@ -49,7 +49,7 @@ impl EpochFlusher<'_> {
 
     /// Records the completion of the flush `tag`. Returns false if the attached disk did not wait for it.
     pub(super) fn final_flush_done(&mut self, volume: u16, tag: Tag) -> bool {
-        let disk = self.devices.get_mut(volume).and_then(|device| device.disk.as_mut());
+        let disk = self.devices[volume].disk.as_mut();
         let Some(disk) = disk.filter(|disk| disk.final_flush == FinalFlush::Issued(tag)) else {
             return false;
         };

@@ -24,7 +24,7 @@ impl Flusher<'_> {
     /// before a demotion.
     pub(crate) fn begin_flush(&mut self, volume: u16, request: Option<IoRequestId>) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let tag = ctx.tag();
         let local = if device.has_usable_disk() {
             device.disk_ops.start(tag, DiskOpKind::Flush);
@@ -45,7 +45,7 @@ impl Flusher<'_> {
         if self.suspension.reasons().fencing {
             return;
         }
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let conn = device.state().conn;
         let is_settled = |epoch: u32| conn == C::Ahead || self.connection.transfer_log.is_settled(epoch);
         let Some(flush) = device.requests.finish_flush(tag, is_settled) else { return };
@@ -64,7 +64,7 @@ impl Flusher<'_> {
     /// Completes the flushes whose epochs the peer has confirmed, or that were lost with the connection.
     pub(crate) fn finish_settled_flushes(&mut self) {
         for volume in self.devices.volumes() {
-            let tags = self.devices.get(volume).map(|d| d.requests.pending_flushes()).unwrap_or_default();
+            let tags = self.devices[volume].requests.pending_flushes();
             for tag in tags {
                 self.finish_flush_if_done(volume, tag);
             }

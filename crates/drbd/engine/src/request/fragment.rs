@@ -61,10 +61,13 @@ impl WriteKind {
     ) -> Action {
         match (self, data) {
             (Self::Write { fua }, Some(data)) => Action::Write { tag, volume, range, data, fua },
+            (Self::Write { .. }, None) => panic!("the write of {range:?} has no data"),
             (Self::Zeroes { may_unmap: false }, _) => {
                 Action::WriteZeroes { tag, volume, range, may_unmap: false }
             }
-            _ => Action::WriteZeroes { tag, volume, range, may_unmap },
+            (Self::Zeroes { may_unmap: true } | Self::Discard, _) => {
+                Action::WriteZeroes { tag, volume, range, may_unmap }
+            }
         }
     }
 }

@@ -36,7 +36,7 @@ impl Device {
 impl DiskFailures<'_> {
     /// Detaches a volume's disk after an I/O error, and notifies the peer.
     pub(crate) fn disk_failed(&mut self, volume: u16) {
-        let Some(device) = self.devices.get(volume) else { return };
+        let device = &self.devices[volume];
         if device.disk.is_none() || device.state().disk <= D::Failed {
             return;
         }
@@ -53,7 +53,7 @@ impl DiskFailures<'_> {
 
     /// Detaches the disk if a request has exceeded `disk-timeout`.
     pub(crate) fn check_disk_timeout(&mut self, volume: u16) {
-        let deadline = self.devices.get(volume).and_then(Device::disk_deadline);
+        let deadline = self.devices[volume].disk_deadline();
         if deadline.is_some_and(|at| at <= self.ctx.now) {
             self.ctx.log(Level::Warning, "Local backing device failed to meet the disk-timeout");
             self.disk_failed(volume);
@@ -64,7 +64,7 @@ impl DiskFailures<'_> {
     /// Fails all operations pending on a disk that was detached by force, whatever their real outcome will be
     /// (`tl_abort_disk_io`). The driver keeps their buffers, and keeps the device open, until they complete.
     pub(crate) fn abort_disk_io(&mut self, volume: u16) {
-        let hanging = self.devices.get(volume).map(|d| d.disk_ops.at_disk()).unwrap_or_default();
+        let hanging = self.devices[volume].disk_ops.at_disk();
         for tag in hanging {
             self.completions().io_done(tag, Err(IoFault));
         }
@@ -72,7 +72,7 @@ impl DiskFailures<'_> {
 
     /// Applies `on-io-error` after a read or write of user data has failed.
     pub(crate) fn data_io_failed(&mut self, volume: u16, range: SectorRange) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let passes_on = device.disk.as_ref().is_some_and(|disk| disk.options.on_io_error == PASS_ON);
         if !passes_on || device.state().disk <= D::Negotiating {
             return self.disk_failed(volume);
@@ -88,13 +88,15 @@ impl DiskFailures<'_> {
     /// Detaches a volume's disk, through the states Failed and Diskless, and continues the writes that waited
     /// for its activity log.
     pub(crate) fn drop_disk(&mut self, volume: u16) {
-        let attached = self.devices.get(volume).filter(|d| d.disk.is_some());
-        let Some(state) = attached.map(|d| d.state()) else { return };
+        if self.devices[volume].disk.is_none() {
+            return;
+        }
+        let state = self.devices[volume].state();
         self.transitions().apply(volume, State { disk: D::Failed, ..state });
         self.volume_jobs().resync(volume, |resync| resync.abort());
         self.connection.transfer_log.clear_extents(volume);
         self.suspension.clear_extents(volume);
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         device.requests.clear_extents();
         device.peer_writes.clear_extents();
         if let Some(disk) = &device.disk

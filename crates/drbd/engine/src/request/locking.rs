@@ -10,7 +10,7 @@ impl Locks<'_> {
     /// Unlocks `range` in the resync gate, the range lock that keeps application writes out of sectors that a
     /// resync or verify has requested. Continues the requests that waited for the range.
     pub(crate) fn release_gate(&mut self, volume: u16, range: SectorRange) {
-        let admitted = self.devices.get_mut(volume).map(|d| d.gate.unlock(range)).unwrap_or_default();
+        let admitted = self.devices[volume].gate.unlock(range);
         for tag in admitted {
             self.gate_acquired(volume, tag);
         }
@@ -33,7 +33,7 @@ impl Locks<'_> {
 
     /// Releases the range lock on `range` and continues the operations that waited for it.
     pub(crate) fn unlock(&mut self, volume: u16, range: SectorRange) {
-        let admitted = self.devices.get_mut(volume).map(|d| d.locks.unlock(range)).unwrap_or_default();
+        let admitted = self.devices[volume].locks.unlock(range);
         for owner in admitted {
             self.lock_acquired(volume, owner);
         }
@@ -41,7 +41,7 @@ impl Locks<'_> {
 
     /// Continues a write whose extents are now in the activity log, or whose disk is gone and needs no log.
     pub(crate) fn extents_acquired(&mut self, volume: u16, tag: Tag) {
-        if self.devices.get(volume).is_some_and(|d| d.requests.fragment(tag).is_some()) {
+        if self.devices[volume].requests.fragment(tag).is_some() {
             self.writer().lock_fragment(volume, tag);
         } else {
             self.peer_writer().lock_peer_write(volume, tag);
@@ -50,7 +50,7 @@ impl Locks<'_> {
 
     /// Continues the application write, the verify request or the peer's verify read that has passed the resync gate.
     pub(crate) fn gate_acquired(&mut self, volume: u16, tag: Tag) {
-        if self.devices.get(volume).is_some_and(|d| d.requests.fragment(tag).is_some()) {
+        if self.devices[volume].requests.fragment(tag).is_some() {
             self.writer().log_fragment(volume, tag);
         } else if !self.volume_jobs().verify(volume, |verify| verify.gate_acquired(tag)) {
             self.peer_reader().lock_peer_read(volume, tag);

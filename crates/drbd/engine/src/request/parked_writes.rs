@@ -11,9 +11,10 @@ impl Writer<'_> {
     /// Parks a write fragment that has its range lock but lacks the extents that it needs, and returns whether it
     /// did. The fragment gives up the range lock and keeps the resync gate.
     pub(super) fn park_if_unlogged(&mut self, volume: u16, tag: Tag) -> bool {
-        let Some(device) = self.devices.get_mut(volume).filter(|d| d.disk.is_some()) else {
+        let device = &mut self.devices[volume];
+        if device.disk.is_none() {
             return false;
-        };
+        }
         let Some(fragment) = device.requests.fragment(tag).filter(|f| !f.has_extents()) else { return false };
         let range = fragment.range();
         device.requests.park(tag);
@@ -24,7 +25,7 @@ impl Writer<'_> {
 
     /// Continues the parked write fragments once the disk is usable or gone.
     pub(crate) fn resume_parked_writes(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if device.disk.is_some() && !device.has_usable_disk() {
             return;
         }

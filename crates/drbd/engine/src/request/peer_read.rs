@@ -94,9 +94,8 @@ impl PeerReader<'_> {
     /// Validates a read request from the peer, and starts or queues it.
     pub(crate) fn peer_read_received(&mut self, volume: u16, request: BlockRequest, kind: ReadKind) {
         let longest = reply_bytes_max(&self.connection.agreed());
-        let range = self.devices.get(volume).and_then(|device| {
-            checked_range(request.sector, u64::from(request.blksize), device.size_sectors(), longest)
-        });
+        let size_sectors = self.devices[volume].size_sectors();
+        let range = checked_range(request.sector, u64::from(request.blksize), size_sectors, longest);
         let Some(range) = range else {
             if let ReadKind::Checksum(payload) = kind {
                 self.ctx.out.push(Action::Release { payload });
@@ -105,7 +104,7 @@ impl PeerReader<'_> {
                 .teardown()
                 .protocol_error("read request beyond the end of the device or with an invalid length");
         };
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let tag = self.ctx.tag();
         let (block_id, incarnation) = (request.block_id, self.connection.incarnation());
         device.peer_reads.insert(tag, PeerRead { range, block_id, kind, incarnation });
@@ -121,7 +120,8 @@ impl PeerReader<'_> {
     /// throttled here, because that would slow its application reads; it throttles itself.
     pub(crate) fn resume_throttled_reads(&mut self, volume: u16) {
         let now = self.ctx.now;
-        while let Some(device) = self.devices.get_mut(volume) {
+        loop {
+            let device = &mut self.devices[volume];
             let Some(tag) = device.peer_reads.next_throttled(now) else { return };
             if device.state().peer != Role::Primary && device.should_throttle_resync(now) {
                 device.peer_reads.throttle_until(now + STEP);
@@ -138,7 +138,7 @@ impl PeerReader<'_> {
     /// Takes the range lock for a resync or verify read. It is held until the reply is queued, so that no
     /// newer write overtakes the reply.
     pub(super) fn lock_peer_read(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let Some(read) = device.peer_reads.pass_gate(tag) else { return };
         if device.locks.lock(read.range, LockOwner::PeerRead(tag)).is_some() {
             self.start_peer_read(volume, tag);
@@ -147,7 +147,7 @@ impl PeerReader<'_> {
 
     /// Drops the peer's throttled reads after the connection was lost.
     pub(crate) fn drop_throttled_reads(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         for read in device.peer_reads.drop_throttled(self.ctx.now) {
             if let ReadKind::Checksum(payload) = read.kind {
                 self.ctx.out.push(Action::Release { payload });
@@ -158,7 +158,7 @@ impl PeerReader<'_> {
     /// Submits a peer read to the disk, or refuses it if the disk is not UpToDate.
     pub(super) fn start_peer_read(&mut self, volume: u16, tag: Tag) {
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let Some(range) = device.peer_reads.get(tag).map(|r| r.range) else { return };
         if device.state().disk != D::UpToDate || device.disk.is_none() {
             return self.finish_peer_read(volume, tag, None);
@@ -171,10 +171,10 @@ impl PeerReader<'_> {
     /// Handles the disk's completion of a peer read.
     pub(super) fn peer_read_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         let inspection = self.inspection_for(volume, tag, outcome);
-        let requested = self.devices.get(volume).and_then(|d| d.peer_reads.get(tag));
+        let requested = self.devices[volume].peer_reads.get(tag);
         let requested = requested.map(|read| read.range);
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         if let (Some(inspection), Some(read)) = (inspection, device.peer_reads.get(tag)) {
             let data = Slice { payload: Payload(tag.0), offset: 0, len: read.range.bytes() as u32 };
             device.disk_ops.start(tag, DiskOpKind::PeerReadInspection);
@@ -191,7 +191,7 @@ impl PeerReader<'_> {
     /// Returns the computation that a peer read needs before its reply can be sent, if any: a digest, a
     /// digest comparison, or a check for zeroes.
     fn inspection_for(&self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) -> Option<Inspection> {
-        let read = self.devices.get(volume)?.peer_reads.get(tag)?;
+        let read = self.devices[volume].peer_reads.get(tag)?;
         let digest = |name: &str| Digest::by_name(name);
         let options = self.connection.options();
         if read.incarnation != self.connection.incarnation() {
@@ -210,7 +210,7 @@ impl PeerReader<'_> {
     /// Replies to a read request from the peer, once the driver has computed the data's digest, compared it,
     /// or checked the data for zeroes.
     pub(super) fn peer_read_inspected(&mut self, volume: u16, tag: Tag, result: InspectionResult) {
-        let Some(read) = self.devices.get(volume).and_then(|d| d.peer_reads.get(tag)) else { return };
+        let Some(read) = self.devices[volume].peer_reads.get(tag) else { return };
         let answer = match (read.kind, result) {
             (ReadKind::Verify, InspectionResult::Digest(payload, len)) => ReadReply::Digest(payload, len),
             (ReadKind::Thin, InspectionResult::Is(true)) => ReadReply::Zeroes,
@@ -224,7 +224,7 @@ impl PeerReader<'_> {
     /// read.
     fn finish_peer_read(&mut self, volume: u16, tag: Tag, answer: Option<ReadReply>) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let Some(read) = device.peer_reads.remove(tag) else { return };
         let is_awaited = read.incarnation == connection.incarnation();
         if is_awaited {

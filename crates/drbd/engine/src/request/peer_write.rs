@@ -54,10 +54,7 @@ impl PeerWriter<'_> {
         let bytes = size.map_or_else(|| payload.map_or(0, |data| u64::from(data.len)), u64::from);
         let release = payload.map(|data| data.payload);
         let limit = if size.is_some() { DISCARD_BYTES_MAX } else { REQUEST_BYTES_MAX };
-        let range = self
-            .devices
-            .get(volume)
-            .and_then(|device| checked_range(data.sector, bytes, device.size_sectors(), limit));
+        let range = checked_range(data.sector, bytes, self.devices[volume].size_sectors(), limit);
         let Some(range) = range else {
             if let Some(payload) = release {
                 self.ctx.out.push(Action::Release { payload });
@@ -75,7 +72,7 @@ impl PeerWriter<'_> {
         };
         let (receive_ack, write_ack) = self.acks_wanted(data.flags);
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let is_peer_diskless = device.state().pdsk < D::Inconsistent;
         let slots = device.disk.as_ref().map_or(usize::MAX, |disk| disk.superblock.al_extents as usize);
         if is_peer_diskless && Extents::of(range).numbers().len() > slots {
@@ -119,7 +116,7 @@ impl PeerWriter<'_> {
     /// on-disk superblock says that the activity log must be applied after a crash, and then until the log
     /// contains the write's extents.
     pub(super) fn admit_peer_write(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get(volume) else { return };
+        let device = &self.devices[volume];
         if device.has_usable_disk() && device.peer_writes.get(tag).is_some_and(|write| write.is_peer_diskless)
         {
             self.metadata_writer().when_durable(volume, OnDurable::PeerWrite { tag });
@@ -130,7 +127,7 @@ impl PeerWriter<'_> {
 
     /// Takes the range lock for a peer write, which keeps local writes out of the range.
     pub(super) fn lock_peer_write(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let Some(range) = device.peer_writes.get(tag).map(|write| write.range) else { return };
         if device.locks.lock(range, LockOwner::PeerWrite(tag)).is_some() {
             self.peer_write_locked(volume, tag);
@@ -141,7 +138,7 @@ impl PeerWriter<'_> {
     /// once they are active. Called when the on-disk superblock says that the log must be applied after a
     /// crash.
     pub(super) fn log_peer_write(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if device.has_usable_disk()
             && let Some(disk) = &mut device.disk
             && let Some(extents) = device.peer_writes.claim_extents(tag)
@@ -165,7 +162,7 @@ impl PeerWriter<'_> {
     /// Submits a peer write to the disk, or first the flush that must precede it.
     pub(super) fn start_peer_write(&mut self, volume: u16, tag: Tag) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let Some(write) = device.peer_writes.get(tag) else { return };
         if !device.has_usable_disk() {
             device.peer_writes.fail(tag);
@@ -215,7 +212,7 @@ impl PeerWriter<'_> {
 
     /// Handles the completion of one of a peer write's disk operations.
     pub(super) fn peer_write_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         match device.peer_writes.step_done(tag, outcome) {
             NextStep::Wait => {}
             NextStep::Write => self.start_peer_write(volume, tag),
@@ -225,7 +222,7 @@ impl PeerWriter<'_> {
 
     /// Finishes a peer write: acknowledges it and releases its extents, payload and range lock.
     fn finish_peer_write(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let Some(PeerWriteProgress { write, extents, failed, .. }) = device.peer_writes.remove(tag) else {
             return;
         };

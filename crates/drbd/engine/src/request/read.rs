@@ -38,7 +38,7 @@ pub(crate) struct Reader<'a> {
 impl Reader<'_> {
     pub(super) fn begin_read(&mut self, volume: u16, request: IoRequestId, range: SectorRange) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let state = device.state();
         let can_read_locally = match &device.disk {
             Some(_) if state.disk == D::UpToDate => true,
@@ -68,7 +68,7 @@ impl Reader<'_> {
     /// Submits an application read to the local disk.
     fn read_locally(&mut self, volume: u16, tag: Tag, request: IoRequestId, range: SectorRange) {
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         device.requests.begin_read(tag, AppRead { request, range, remote: None, started_at: ctx.now });
         device.disk_ops.start(tag, DiskOpKind::Read);
         device.counters.disk_read_kib += range.bytes() / 1024;
@@ -86,7 +86,7 @@ impl Reader<'_> {
         tag: Tag,
         outcome: Result<(), IoFault>,
     ) -> Option<AppRead> {
-        let read = self.devices.get_mut(volume)?.requests.finish_read(tag)?;
+        let read = self.devices[volume].requests.finish_read(tag)?;
         if outcome.is_err() {
             self.ctx.out.push(Action::Release { payload: Payload(tag.0) });
             return Some(read);
@@ -104,7 +104,7 @@ impl Reader<'_> {
     /// Sends an application read to the peer.
     fn read_remotely(&mut self, volume: u16, tag: Tag, request: IoRequestId, range: SectorRange) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let sectors_max = u64::from(connection.agreed().bio_bytes_max()) / 512;
         let pieces: Vec<SectorRange> = pieces(range, sectors_max).collect();
         for piece in &pieces {
@@ -126,7 +126,7 @@ impl Reader<'_> {
     ) -> Result<(), &'static str> {
         let PacketData { payload, len } = payload.ok_or("DataReply without data")?;
         let tag = Tag(reply.block_id);
-        let Some(device) = self.devices.get_mut(volume) else { return Ok(()) };
+        let device = &mut self.devices[volume];
         device.counters.received_kib += u64::from(len) / 1024;
         if device.requests.record_read_reply(tag, reply.sector, u64::from(len), PieceState::Received(payload))
         {
@@ -140,14 +140,14 @@ impl Reader<'_> {
     /// Handles `P_NEG_DREPLY`: the peer could not read the data.
     pub(crate) fn neg_data_reply_received(&mut self, volume: u16, ack: BlockAck) {
         let tag = Tag(ack.block_id);
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if device.requests.record_read_reply(tag, ack.sector, u64::from(ack.blksize), PieceState::Refused) {
             self.finish_remote_read(volume, tag);
         }
     }
 
     fn finish_remote_read(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let Some(read) = device.requests.finish_remote_read(tag) else { return };
         let Some(answers) = &read.remote else { return };
         let slices: Vec<Slice> = answers.slices().collect();
@@ -180,7 +180,7 @@ impl Reader<'_> {
 
     /// Restarts the reads that were pending on the peer when the connection was lost.
     pub(crate) fn retry_remote_reads(&mut self, volume: u16) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         for read in device.requests.take_remote_reads() {
             let received: Vec<Slice> = read.remote.iter().flat_map(RemoteRead::slices).collect();
             self.release(&received);

@@ -33,7 +33,8 @@ impl Submitter<'_> {
     pub(crate) fn start_queued_requests(&mut self, volume: u16) {
         let permitted = self.suspension.lease().allows(self.ctx.now);
         let waits = self.suspension.reasons().any() || self.waiters.is_detaching(self.connection, volume);
-        while let Some(device) = self.devices.get_mut(volume) {
+        loop {
+            let device = &mut self.devices[volume];
             if !device.is_stable() || waits {
                 return;
             }
@@ -51,7 +52,7 @@ impl Submitter<'_> {
             | IoRequest::WriteZeroes { range, .. } => Some(range),
         };
         // The request may have been submitted before the device shrank.
-        let size = self.devices.get(volume).map_or(0, |d| d.size_sectors());
+        let size = self.devices[volume].size_sectors();
         if range.is_some_and(|range| range.end() > size) {
             return self.ctx.fail_request(volume, request, payload, RequestError::Io);
         }
@@ -77,8 +78,7 @@ impl Submitter<'_> {
     /// Splits a discard into fragments that need at most half of the activity log. Without a local disk the peer
     /// logs them, and the size of its log is unknown.
     fn begin_zeroing(&mut self, volume: u16, request: IoRequestId, kind: WriteKind, range: SectorRange) {
-        let slots: Option<u32> =
-            self.devices.get(volume).and_then(|device| Some(device.disk.as_ref()?.superblock.al_extents));
+        let slots: Option<u32> = self.devices[volume].disk.as_ref().map(|disk| disk.superblock.al_extents);
         let extents =
             u64::from(slots.unwrap_or(0) / 2).clamp(1, DISCARD_BYTES_MAX / SECTOR_BYTES / EXTENT_SECTORS);
         self.writer().begin_write(volume, request, None, kind, split_at_extents(range, extents));

@@ -42,7 +42,7 @@ impl Writer<'_> {
         ranges: impl Iterator<Item = SectorRange>,
     ) {
         self.congestion().check(volume);
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if !device.state().has_current_data() {
             self.ctx.fail_request(volume, request, payload, RequestError::Io);
             return;
@@ -56,7 +56,7 @@ impl Writer<'_> {
             begun.iter().map(|&(tag, range)| (tag, WriteFragment::new(request, range, kind, self.ctx.now)));
         device.requests.begin_write(request, payload, fragments);
         for (tag, range) in begun {
-            if self.devices.get_mut(volume).is_some_and(|d| d.gate.lock(range, tag).is_some()) {
+            if self.devices[volume].gate.lock(range, tag).is_some() {
                 self.log_fragment(volume, tag);
             }
         }
@@ -68,7 +68,7 @@ impl Writer<'_> {
     /// The write takes its activity log extents first, and only then the range lock that it shares with the
     /// peer's writes. That way a peer write never waits for the local activity log.
     pub(super) fn log_fragment(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let usable = device.has_usable_disk();
         let Some(fragment) = device.requests.fragment_mut(tag) else { return };
         if usable
@@ -81,7 +81,7 @@ impl Writer<'_> {
     }
 
     pub(super) fn lock_fragment(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let Some(range) = device.requests.fragment(tag).map(WriteFragment::range) else { return };
         if device.locks.lock(range, LockOwner::Fragment(tag)).is_some() {
             self.start_fragment(volume, tag);
@@ -95,7 +95,7 @@ impl Writer<'_> {
         }
         let is_fencing = self.suspension.reasons().fencing;
         let Self { devices, ctx, connection, suspension, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         // The device may have shrunk while the fragment waited. It then reaches neither disk, and fails.
         let fits = device.requests.fragment(tag).is_some_and(|f| f.range().end() <= device.size_sectors());
         let replicates = fits && device.state().replicates() && connection.is_open();
@@ -152,7 +152,7 @@ impl Writer<'_> {
 
     /// Handles the local disk's completion of a write fragment.
     pub(super) fn fragment_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let Some(fragment) = device.requests.fragment_mut(tag) else { return };
         let (range, extents) = (fragment.range(), fragment.extents_at_disk());
         fragment.local_done(outcome);
@@ -168,7 +168,7 @@ impl Writer<'_> {
     /// failed.
     pub(crate) fn fragment_acked(&mut self, volume: u16, ack: BlockAck, outcome: IoState) {
         let tag = Tag(ack.block_id);
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let Some(fragment) = device.requests.fragment_mut(tag) else {
             // With protocols A and B the write may have completed before it failed on the peer's disk.
             let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
@@ -196,7 +196,7 @@ impl Writer<'_> {
     /// Marks the replication of every application write in flight as failed, after the connection was lost.
     pub(crate) fn fail_remote_writes(&mut self, volume: u16) {
         let freezes = self.suspension.reasons().fencing;
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         for tag in device.requests.fail_remote_writes(freezes) {
             self.finish_fragment_if_done(volume, tag);
         }
@@ -204,7 +204,7 @@ impl Writer<'_> {
 
     /// Finishes a write fragment if neither the local disk nor the peer is still working on it.
     pub(crate) fn finish_fragment_if_done(&mut self, volume: u16, tag: Tag) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let state = device.state();
         let Some(fragment) = device.requests.fragment_mut(tag).filter(|f| f.is_finished()) else { return };
         if self.suspension.reasons().no_data || self.suspension.reasons().fencing {
@@ -239,7 +239,7 @@ impl Writer<'_> {
     /// A write that only this node has must not complete before the metadata records the new data generation.
     pub(crate) fn complete_write(&mut self, volume: u16, request: IoRequestId) {
         let is_held = self.suspension.blocks_completion(self.ctx.now);
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if let Some(version) = device.disk.as_ref().and_then(|disk| disk.sync.blocking_version()) {
             self.waiters.push(DurableWaiter { volume, version, then: OnDurable::Complete { request } });
             return;
@@ -267,7 +267,7 @@ impl Writer<'_> {
         if self.suspension.blocks_completion(self.ctx.now) {
             return;
         }
-        let withheld = self.devices.get_mut(volume).map(|d| d.requests.take_withheld()).unwrap_or_default();
+        let withheld = self.devices[volume].requests.take_withheld();
         for request in withheld {
             self.complete_write(volume, request);
         }
@@ -276,7 +276,7 @@ impl Writer<'_> {
     /// Completes the protocol A writes that waited for the data socket's send queue to drain.
     pub(crate) fn send_queue_drained(&mut self) {
         for volume in self.devices.volumes() {
-            let Some(device) = self.devices.get_mut(volume) else { continue };
+            let device = &mut self.devices[volume];
             for tag in device.requests.send_queue_drained() {
                 self.finish_fragment_if_done(volume, tag);
             }
@@ -287,7 +287,7 @@ impl Writer<'_> {
     /// Without that UUID, a peer that lacks the write would look current. The write is kept while I/O is
     /// suspended for lack of data, because the disk may return.
     pub(super) fn fail_write_if_lost(&mut self, volume: u16, request: IoRequestId) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if device.disk.is_none() && !device.state().has_current_data() && !self.suspension.reasons().no_data {
             device.requests.fail_write(request);
         }

@@ -98,7 +98,7 @@ impl WritePackets {
         let zeroes = self.is_zero_filled.then(|| {
             let len = (fragment.range().count.min(self.sectors_max) * 512) as u32;
             let payload = Payload(ctx.tag().0);
-            ctx.out.push(Action::Gather { payload, len, slices: Vec::new() });
+            ctx.out.push(Action::Zeroes { payload, len });
             payload
         });
         connection.begin_write(ctx);

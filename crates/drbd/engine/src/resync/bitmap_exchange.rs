@@ -15,7 +15,7 @@ impl ResyncStarter<'_> {
     /// packet.
     pub(crate) fn bitmap_received(&mut self, volume: u16, packet: &Packet) {
         let agreed = self.connection.agreed();
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let conn = device.state().conn;
         let Some(disk) = &mut device.disk else { return };
         if !matches!(conn, C::WFBitMapS | C::WFBitMapT) {
@@ -32,7 +32,7 @@ impl ResyncStarter<'_> {
             Ok(false) => {}
             Ok(true) if conn == C::WFBitMapT => {
                 self.send_bitmap(volume);
-                let Some(state) = self.devices.state(volume) else { return };
+                let state = self.devices[volume].state();
                 self.transitions().apply(volume, State { conn: C::WFSyncUUID, ..state });
             }
             Ok(true) => self.begin_resync(volume, C::SyncSource),
@@ -43,14 +43,14 @@ impl ResyncStarter<'_> {
     fn send_bitmap(&mut self, volume: u16) {
         let use_rle = self.connection.options().use_rle;
         let Self { devices, ctx, connection, .. } = self;
-        let Some(disk) = devices.get(volume).and_then(|d| d.disk.as_ref()) else { return };
+        let Some(disk) = devices[volume].disk.as_ref() else { return };
         if let Some(socket) = connection.sockets.data() {
             ctx.out.push(Action::SendBitmap { socket, volume, bitmap: disk.bitmap.clone(), use_rle });
         }
     }
 
     pub(crate) fn sync_uuid_received(&mut self, volume: u16, uuid: u64) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         // If the disk is still Negotiating, it was attached after the peer started this resync to a previous
         // disk.
         if device.state().conn < C::WFReportParams || device.state().disk <= D::Negotiating {
@@ -92,7 +92,7 @@ impl ResyncStarter<'_> {
             return self.disk_failures().disk_failed(volume);
         }
         let awaited = |d: &Device| d.state().conn == C::WFBitMapS && d.resync_setup.awaits_bitmap_write(tag);
-        if self.devices.get(volume).is_some_and(awaited) {
+        if awaited(&self.devices[volume]) {
             self.send_bitmap(volume);
         }
     }
@@ -102,7 +102,7 @@ impl ResyncStarter<'_> {
     /// starts (upstream: `drbd_queue_bitmap_io`).
     pub(crate) fn exchange_bitmap_if_due(&mut self, volume: u16) {
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let conn = device.state().conn;
         if device.resync_setup.awaits_writes(conn) && !device.requests.has_fragments() {
             connection.flush_epoch(ctx);

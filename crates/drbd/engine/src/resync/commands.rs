@@ -22,7 +22,7 @@ use crate::state::pending_change::PendingStateChange;
 impl ResyncCommands<'_> {
     /// Handles the `pause-sync` and `resume-sync` commands.
     pub(crate) fn pause_sync(&mut self, ticket: CommandId, volume: u16, paused: bool) {
-        let Some(state) = self.devices.state(volume) else { return };
+        let state = self.devices[volume].state();
         if state.user_isp == paused {
             let error_code = match (paused, state.conn) {
                 (true, _) => code::PAUSE_IS_SET,
@@ -45,15 +45,15 @@ impl ResyncCommands<'_> {
 
     /// Pauses or resumes the resync because of a `resync-after` dependency (`aftr_isp`).
     pub(crate) fn set_resync_dependency_pause(&mut self, volume: u16, waits: bool) {
-        if let Some(state) = self.devices.state(volume) {
-            self.transitions().apply(volume, State { aftr_isp: waits, ..state });
-        }
+        // The notice comes from another resource's thread, and may arrive after the volume was removed.
+        let Some(state) = self.devices.state(volume) else { return };
+        self.transitions().apply(volume, State { aftr_isp: waits, ..state });
     }
 
     /// Handles `invalidate` (`side` is `StartingSyncT`) and `invalidate-remote` (`StartingSyncS`). A
     /// connected node asks the peer. A StandAlone node marks everything out of sync for the next connection.
     pub(crate) fn invalidate(&mut self, ticket: CommandId, volume: u16, side: C) {
-        let Some(device) = self.devices.get(volume) else { return };
+        let device = &self.devices[volume];
         if device.disk.is_none() {
             return self.ctx.reply(ticket, Err(refused(code::NO_DISK)));
         }
@@ -78,10 +78,9 @@ impl ResyncCommands<'_> {
         }
         // Write the bits before the state: a crash in between then only leaves extra bits set.
         let Self { devices, ctx, .. } = self;
-        if let Some(device) = devices.get_mut(volume) {
-            device.set_all_out_of_sync();
-            device.write_bitmap(ctx, DiskOpKind::BitmapPages);
-        }
+        let device = &mut devices[volume];
+        device.set_all_out_of_sync();
+        device.write_bitmap(ctx, DiskOpKind::BitmapPages);
         self.transitions().apply(volume, ns);
         self.metadata_writer().when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
@@ -98,7 +97,7 @@ impl ResyncCommands<'_> {
 
     /// Handles the peer's reply to a request for a full resync.
     pub(crate) fn resync_reply_received(&mut self, ticket: CommandId, volume: u16, side: C, reply: i32) {
-        let Some(os) = self.devices.state(volume) else { return };
+        let os = self.devices[volume].state();
         let primaries = self.devices.primaries(self.connection);
         let ns = State::sanitized(State { conn: side, ..os });
         // If a handshake started a resync in the same direction meanwhile, the full resync replaces it: the
@@ -122,7 +121,7 @@ impl ResyncCommands<'_> {
     /// Handles `new-current-uuid`. `clear_bitmap` also declares both disks identical. While connected, the
     /// command is allowed only to skip the initial resync.
     pub(crate) fn new_current_uuid(&mut self, ticket: CommandId, volume: u16, clear_bitmap: bool) {
-        let Some(device) = self.devices.get(volume) else { return };
+        let device = &self.devices[volume];
         let Some(disk) = &device.disk else { return self.ctx.reply(ticket, Err(refused(code::NO_DISK))) };
         let is_new = disk.uuids.current() & !1 == JUST_CREATED;
         let skips = clear_bitmap
@@ -135,12 +134,12 @@ impl ResyncCommands<'_> {
         if skips {
             self.ctx.info("Preparing to skip initial sync");
         }
-        if let Some(disk) = self.devices.get_mut(volume).and_then(|d| d.disk.as_mut()) {
+        if let Some(disk) = self.devices[volume].disk.as_mut() {
             disk.uuids.retire_bitmap_uuid();
         }
         self.uuid_rotator().new_current_generation(volume);
         let Self { devices, ctx, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let state = device.state();
         if clear_bitmap {
             let all = SectorRange::new(0, device.size_sectors());

@@ -60,7 +60,8 @@ impl Writer<'_> {
     /// Completes a finished write, or holds it until the peer confirms it if a repeated resync could undo it.
     pub(crate) fn complete_or_hold_write(&mut self, volume: u16, request: IoRequestId) {
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(device) = devices.get_mut(volume).filter(|device| device.may_repeat_resync()) {
+        let device = &mut devices[volume];
+        if device.may_repeat_resync() {
             connection.flush_epoch(ctx);
             if let Some(epoch) = connection.transfer_log.newest_closed() {
                 return device.resync.ending.held.push((request, epoch));
@@ -73,7 +74,7 @@ impl Writer<'_> {
     /// Like a flush, they do not wait for a peer that is Behind.
     pub(crate) fn complete_held_writes(&mut self, volume: u16) {
         let Self { devices, connection, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let is_ahead = device.state().conn == C::Ahead;
         let is_settled = |epoch: u32| is_ahead || connection.transfer_log.is_settled(epoch);
         for request in device.resync.ending.take_settled(is_settled) {

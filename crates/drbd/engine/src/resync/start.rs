@@ -22,9 +22,9 @@ impl ResyncStarter<'_> {
             _ => Handler::BeforeResyncSource,
         };
         let request = self.handler_runner().call_then(handler, Some(volume), Continuation::Resync { volume });
-        match (self.devices.get_mut(volume), request) {
-            (Some(device), Some(run)) => device.resync_setup.await_handler(run),
-            _ => self.teardown().lose_connection(C::ProtocolError),
+        match request {
+            Some(run) => self.devices[volume].resync_setup.await_handler(run),
+            None => self.teardown().lose_connection(C::ProtocolError),
         }
     }
 
@@ -37,7 +37,8 @@ impl ResyncStarter<'_> {
         handler: Handler,
         status: u8,
     ) {
-        if !self.devices.get_mut(volume).is_some_and(|d| d.resync_setup.handler_exited(run)) {
+        // The volume may have been removed while the handler ran.
+        if !self.devices.get_mut(volume).is_some_and(|device| device.resync_setup.handler_exited(run)) {
             return;
         }
         let name = handler.name();
@@ -66,7 +67,7 @@ impl ResyncStarter<'_> {
     fn generate_sync_uuid(&mut self, volume: u16) {
         let random = self.ctx.random_u64();
         let attempt = self.ctx.tag();
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let Some(disk) = &mut device.disk else { return };
         disk.uuids.begin_sync(random, device.uuid_exchange.begin_sync());
         disk.mark_dirty();
@@ -76,7 +77,7 @@ impl ResyncStarter<'_> {
 
     /// Starts the resync now that its sync UUID is durable, unless the connection state has changed since.
     pub(crate) fn sync_uuid_durable(&mut self, volume: u16, attempt: Tag) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         if device.resync_setup.sync_uuid_durable(attempt) && device.disk.is_some() {
             self.enter_resync(volume, C::SyncSource);
             self.metadata_writer().write_superblock(volume);
@@ -87,7 +88,7 @@ impl ResyncStarter<'_> {
         // An earlier resync may be left over from before the source pulled ahead.
         self.volume_jobs().resync(volume, |resync| resync.abort());
         let now = self.ctx.now;
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let left = device.dirty_blocks();
         let target_disk: Option<&Disk> = device.disk.as_ref().filter(|_| side == C::SyncTarget);
         let savings =
@@ -99,12 +100,12 @@ impl ResyncStarter<'_> {
             _ => next.pdsk = D::Inconsistent,
         }
         self.transitions().apply(volume, next);
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let conn = device.state().conn;
         let kib = left * 4;
         self.ctx.info(format_args!("Began resync as {conn} (will sync {kib} KB [{left} bits set])."));
         if matches!(conn, C::SyncTarget | C::PausedSyncT) {
-            let Some(device) = self.devices.get_mut(volume) else { return };
+            let device = &mut self.devices[volume];
             let job = device.write_bitmap(self.ctx, DiskOpKind::BitmapBeforeResync);
             if let Some(resync) = &mut device.resync.running {
                 resync.await_initial_bitmap(job);
@@ -125,7 +126,7 @@ impl ResyncStarter<'_> {
         }
         // This superblock version includes the change to Inconsistent.
         self.metadata_writer().write_superblock(volume);
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let version = device.disk.as_ref().map_or(0, |disk| disk.sync.version());
         if let Some(resync) = &mut device.resync.running {
             resync.initial_bitmap_written(tag, version);
@@ -135,7 +136,7 @@ impl ResyncStarter<'_> {
     /// Sets all bits and writes the bitmap, which must be durable before an agreed full resync starts.
     pub(crate) fn prepare_full_resync(&mut self, volume: u16) {
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         device.set_all_out_of_sync();
         let job = device.write_bitmap(ctx, DiskOpKind::BitmapBeforeFullSync);
         device.resync_setup.await_bitmap_write(job);
@@ -152,10 +153,10 @@ impl ResyncStarter<'_> {
         if outcome.is_err() {
             return self.disk_failures().disk_failed(volume);
         }
-        let Some(device) = self.devices.get_mut(volume).filter(|d| d.resync_setup.awaits_bitmap_write(tag))
-        else {
+        let device = &mut self.devices[volume];
+        if !device.resync_setup.awaits_bitmap_write(tag) {
             return;
-        };
+        }
         match device.state().conn {
             C::StartingSyncS => self.begin_resync(volume, C::SyncSource),
             C::StartingSyncT => {

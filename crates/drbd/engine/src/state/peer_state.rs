@@ -26,9 +26,7 @@ impl StateExchange<'_> {
     }
 
     pub(crate) fn uuids_received(&mut self, volume: u16, uuids: Uuids) {
-        let Some(device) = self.devices.get_mut(volume) else {
-            return self.teardown().protocol_error("packet for a volume that is not configured on this node");
-        };
+        let device = &mut self.devices[volume];
         let diskless_primary = device.state().disk < D::Inconsistent && device.state().role == Role::Primary;
         // A peer that is disconnecting may still generate a new UUID for the writes that it received from
         // this node.
@@ -69,17 +67,14 @@ impl StateExchange<'_> {
             self.transitions().apply(volume, State { disk: D::UpToDate, pdsk: D::UpToDate, ..state });
             // The last state that the peer received may predate this change.
             let Self { devices, ctx, connection, .. } = self;
-            if let Some(device) = devices.get(volume) {
-                device.send_state(ctx, connection);
-            }
+            let device = &devices[volume];
+            device.send_state(ctx, connection);
         }
     }
 
     /// Handles the peer's `P_STATE`, and compares the UUIDs if that is due (`receive_state`).
     pub(crate) fn state_received(&mut self, volume: u16, word: StateWord) {
-        let Some(device) = self.devices.get_mut(volume) else {
-            return self.teardown().protocol_error("packet for a volume that is not configured on this node");
-        };
+        let device = &mut self.devices[volume];
         let os = device.state();
         if os.conn <= C::TearDown {
             return;
@@ -191,10 +186,9 @@ impl StateExchange<'_> {
                     // The peer reaches the same result and detaches once it has these packets. (An upstream
                     // peer waits for them forever.)
                     let Self { devices, ctx, connection, .. } = self;
-                    if let Some(device) = devices.get_mut(volume) {
-                        device.send_uuids(ctx, connection);
-                        device.send_state(ctx, connection);
-                    }
+                    let device = &mut devices[volume];
+                    device.send_uuids(ctx, connection);
+                    device.send_state(ctx, connection);
                 }
                 // After a dry run, the peer will connect again for real.
                 None if self.connection.handshake.is_peer_tentative() => {
@@ -206,7 +200,7 @@ impl StateExchange<'_> {
         ns.peer = word.role();
         ns.pdsk = peer_disk;
         ns.peer_isp = word.0 & (StateWord::AFTR_ISP | StateWord::USER_ISP) != 0;
-        let Some(device) = self.devices.get(volume) else { return };
+        let device = &self.devices[volume];
         if matches!(ns.conn, C::Connected | C::WFBitMapS)
             && ns.disk == D::Negotiating
             && !premature
@@ -219,7 +213,7 @@ impl StateExchange<'_> {
                 ns.disk = D::Failed;
             }
         }
-        let is_due = self.devices.get(volume).is_some_and(|d| d.exposed.is_new_uuid_postponed());
+        let is_due = self.devices[volume].exposed.is_new_uuid_postponed();
         let may_have_crashed = matches!(peer_disk, D::Consistent | D::Outdated);
         let counts_as_equal = ns.conn == C::Connected && os.conn < C::Connected;
         if may_have_crashed && is_due && counts_as_equal {
@@ -242,7 +236,7 @@ impl StateExchange<'_> {
                 return self.teardown().lose_connection(C::NetworkFailure);
             }
         }
-        let Some(device) = self.devices.get(volume) else { return };
+        let device = &self.devices[volume];
         let differs = device.disk.as_ref().is_some_and(|disk| disk.bitmap.count() != 0);
         let waited_for_disk =
             self.suspension.reasons().no_data && os.role == Role::Primary && os.disk >= D::Consistent;
@@ -282,11 +276,10 @@ impl StateExchange<'_> {
             && !is_detach_agreed;
         if must_notify_peer {
             let Self { devices, ctx, connection, .. } = self;
-            if let Some(device) = devices.get_mut(volume) {
-                connection.account_reply(0);
-                device.send_uuids(ctx, connection);
-                device.send_state(ctx, connection);
-            }
+            let device = &mut devices[volume];
+            connection.account_reply(0);
+            device.send_uuids(ctx, connection);
+            device.send_state(ctx, connection);
         }
         self.connection.clear_connect_params();
     }

@@ -23,7 +23,7 @@ impl StateRequests<'_> {
             && self.connection.pending_change.as_ref().is_some_and(|pending| pending.conflicts_with(volume));
         let primaries = self.devices.primaries(self.connection);
         let is_exchanging_state = self.connection.is_exchanging_state();
-        let Some(device) = self.devices.get(volume) else { return };
+        let device = &self.devices[volume];
         let os = device.state();
         let (mask, val) = (mirrored(mask), mirrored(val));
         let mut ns = os;

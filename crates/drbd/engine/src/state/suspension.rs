@@ -113,7 +113,7 @@ impl Suspender<'_> {
             return;
         }
         let before = self.suspension.reasons;
-        let stonith = self.devices.get(volume).is_some_and(|d| d.fencing() == STONITH);
+        let stonith = self.devices[volume].fencing() == STONITH;
         if stonith && may_diverge(ns) && !may_diverge(os) {
             self.suspension.reasons.fencing = true;
         }
@@ -128,7 +128,7 @@ impl Suspender<'_> {
     /// cleaned up.
     pub(crate) fn suspend_before_loss(&mut self, why: C) {
         for volume in self.devices.volumes() {
-            let Some(os) = self.devices.state(volume) else { continue };
+            let os = self.devices[volume].state();
             self.suspend_if_due(volume, os, State::sanitized(State { conn: why, ..os }));
         }
     }
@@ -228,7 +228,7 @@ impl Suspender<'_> {
     fn restart_frozen(&mut self) {
         for volume in self.devices.volumes() {
             for tag in self.frozen_fragments(volume) {
-                let Some(device) = self.devices.get_mut(volume) else { continue };
+                let device = &mut self.devices[volume];
                 let Some(fragment) = device.requests.fragment_mut(tag) else { continue };
                 fragment.thaw();
                 fragment.schedule_restart();
@@ -247,9 +247,7 @@ impl Suspender<'_> {
         self.devices.mark_out_of_sync(lost, self.ctx.now);
         for volume in self.devices.volumes() {
             for tag in self.frozen_fragments(volume) {
-                if let Some(fragment) =
-                    self.devices.get_mut(volume).and_then(|d| d.requests.fragment_mut(tag))
-                {
+                if let Some(fragment) = self.devices[volume].requests.fragment_mut(tag) {
                     fragment.thaw();
                 }
                 self.writer().finish_fragment_if_done(volume, tag);
@@ -259,7 +257,7 @@ impl Suspender<'_> {
     }
 
     fn frozen_fragments(&self, volume: u16) -> Vec<Tag> {
-        self.devices.get(volume).map(|d| d.requests.frozen_fragments()).unwrap_or_default()
+        self.devices[volume].requests.frozen_fragments()
     }
 
     /// Makes suspended I/O fail from now on, so that applications can close the device. Similar to DRBD 9's
@@ -285,7 +283,7 @@ impl Suspender<'_> {
         let before = std::mem::take(&mut self.suspension.reasons);
         self.suspension.io_policy = SuspendedIoPolicy::Failed;
         for volume in self.devices.volumes() {
-            let Some(device) = self.devices.get_mut(volume) else { continue };
+            let device = &mut self.devices[volume];
             // No write succeeds from now on, so no new generation is needed.
             device.exposed.take_postponed_uuid();
             // While connected, every write in flight reaches both disks.

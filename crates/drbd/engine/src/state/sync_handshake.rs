@@ -82,7 +82,7 @@ impl SyncHandshake<'_> {
         calls: &mut Vec<Handler>,
     ) -> Option<C> {
         let Self { devices, ctx, connection, .. } = self;
-        let device = devices.get_mut(volume)?;
+        let device = &mut devices[volume];
         let state = device.state();
         let disk = device.disk.as_mut()?;
         let own_disk = if state.disk == D::Negotiating { disk.negotiated() } else { state.disk };

@@ -80,7 +80,7 @@ impl Device {
 impl Transitions<'_> {
     /// Sanitizes `next`, makes it the volume's state, and performs the side effects of the change.
     pub(crate) fn apply(&mut self, volume: u16, next: State) {
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let os = device.state();
         let (next, unusable) = device.resolve_aborted_negotiation(next);
         let ns = State::sanitized(device.resync_setup.resolve_aborted_full_sync(next));
@@ -89,7 +89,7 @@ impl Transitions<'_> {
         }
         device.enter_state(ns, TransitionPermit(()));
         self.suspender().suspend_if_due(volume, os, ns);
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         log_state_change(self.ctx, device.minor(), os, ns);
         if os.resync_activity() != ns.resync_activity() {
             self.ctx.out.push(Action::ResyncActivityChanged {
@@ -108,7 +108,7 @@ impl Transitions<'_> {
             // The bitmap must be written before the superblock stops saying that the activity log applies.
             self.metadata_writer().write_dirty_bitmap(volume);
         }
-        let Some(device) = self.devices.get_mut(volume) else { return };
+        let device = &mut self.devices[volume];
         let both = |s: State| s.disk == D::UpToDate && s.pdsk == D::UpToDate;
         if both(ns)
             && !both(os)
@@ -157,7 +157,7 @@ impl Transitions<'_> {
     /// Sends the sync UUID, which must reach the peer before the new state.
     fn send_sync_uuid(&mut self, volume: u16) {
         let Self { devices, ctx, connection, .. } = self;
-        if let Some(disk) = devices.get(volume).and_then(|device| device.disk.as_ref()) {
+        if let Some(disk) = devices[volume].disk.as_ref() {
             let uuid = disk.uuids.bitmap();
             connection.send(ctx, volume, drbd_format::wire::Packet::SyncUuid(uuid), None);
         }
@@ -165,7 +165,7 @@ impl Transitions<'_> {
 
     fn after_connection_change(&mut self, volume: u16, os: State, ns: State) {
         let Self { devices, ctx, .. } = self;
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         device.resync_setup.state_changed(os, ns);
         if ns.conn == C::Connected {
             device.catch_up.forget_replies();
@@ -190,7 +190,7 @@ impl Transitions<'_> {
 
     /// Starts a new generation if this UpToDate disk now receives writes that the peer's disk does not.
     fn rotate_generation_if_alone(&mut self, volume: u16, os: State, ns: State) {
-        let Some(device) = self.devices.get(volume) else { return };
+        let device = &self.devices[volume];
         let Some(disk) = &device.disk else { return };
         let alone = disk.uuids.needs_new_generation() && ns.disk >= D::UpToDate;
         let has_primary = ns.role == Role::Primary || ns.peer == Role::Primary;
@@ -207,13 +207,13 @@ impl Transitions<'_> {
         let is_only_disk = ns.pdsk < D::Inconsistent || ns.conn < C::Connected;
         let got_disk_alone = os.disk == D::Negotiating && has_primary && is_only_disk;
         if alone && lost && self.suspension.reasons().fencing {
-            if let Some(device) = self.devices.get_mut(volume) {
-                device.exposed.postpone_new_uuid();
-            }
+            let device = &mut self.devices[volume];
+            device.exposed.postpone_new_uuid();
         } else if alone && (lost || peer_promoted_diskless || got_disk_alone) {
             self.uuid_rotator().new_current_generation(volume);
             let Self { devices, ctx, connection, .. } = self;
-            if let Some(device) = devices.get_mut(volume).filter(|_| connection.is_open()) {
+            if connection.is_open() {
+                let device = &mut devices[volume];
                 device.send_uuids(ctx, connection);
             }
         }
@@ -224,7 +224,7 @@ impl Transitions<'_> {
         if !connection.is_open() || ns.conn < C::Connected {
             return;
         }
-        let Some(device) = devices.get_mut(volume) else { return };
+        let device = &mut devices[volume];
         let peer_attached = os.pdsk == D::Diskless && ns.pdsk > D::Diskless && ns.pdsk != D::DUnknown;
         let attaching = os.disk == D::Attaching && ns.disk == D::Negotiating;
         let pulled_ahead = os.conn != C::Ahead && ns.conn == C::Ahead;

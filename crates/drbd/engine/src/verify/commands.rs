@@ -39,7 +39,7 @@ pub(crate) fn verify_error(connection: &Connection, os: State, conn: C) -> Optio
 impl VerifyCommands<'_> {
     /// Handles the `verify` command. If a verify is already running, it gets the new stop sector.
     pub(crate) fn start(&mut self, ticket: CommandId, volume: u16, start: Option<u64>, stop: Option<u64>) {
-        let Some(os) = self.devices.state(volume) else { return };
+        let os = self.devices[volume].state();
         if let Some(error_code) = verify_error(self.connection, os, C::VerifyS) {
             return self.ctx.reply(ticket, Err(refused(error_code)));
         }
@@ -47,9 +47,8 @@ impl VerifyCommands<'_> {
         if !runs && (self.connection.pending_change.is_some() || self.role_changes.is_demoting(volume)) {
             return self.ctx.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
-        if let Some(device) = self.devices.get_mut(volume) {
-            device.verify.range.request(start, stop);
-        }
+        let device = &mut self.devices[volume];
+        device.verify.range.request(start, stop);
         if runs {
             return self.ctx.reply(ticket, Ok(Vec::new()));
         }
@@ -62,13 +61,14 @@ impl VerifyCommands<'_> {
 
     /// Handles the peer's reply to a verify request.
     pub(crate) fn reply_received(&mut self, ticket: CommandId, volume: u16, reply: i32) {
-        let Some(os) = self.devices.state(volume) else { return };
+        let os = self.devices[volume].state();
         let refusal =
             if reply < code::SUCCESS { Some(reply) } else { verify_error(self.connection, os, C::VerifyS) };
         if let Some(error_code) = refusal {
             let Self { devices, ctx, connection, .. } = self;
             // A peer that agreed is already in `VerifyT`, and must learn that the verify did not start.
-            if let Some(device) = devices.get(volume).filter(|_| reply >= code::SUCCESS) {
+            if reply >= code::SUCCESS {
+                let device = &devices[volume];
                 device.send_state(ctx, connection);
             }
             return self.ctx.reply(ticket, Err(refused(error_code)));

@@ -3,8 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use drbd_engine::event::{Action, AdminCommand, Event, PacketData, Payload, SocketId};
+use drbd_engine::event::{
+    Action, AdminCommand, Event, IoRequest, IoRequestId, PacketData, Payload, SocketId,
+};
 use drbd_format::wire::{BlockRequest, Command, Data, DataFlags, Header, Packet};
+use units::SectorRange;
 
 use crate::two_nodes::pair::Pair;
 
@@ -167,4 +170,29 @@ fn payloads_of_misplaced_packets_are_released() {
         }
     }
     assert_eq!(leaked, Vec::<String>::new());
+}
+
+/// The jobs index the devices, so a volume number must be checked where it enters the engine.
+#[test]
+fn an_unknown_volume_is_refused_where_it_enters() {
+    let recorded = Pair::in_sync(3).sent;
+    let mut kinds = BTreeSet::new();
+    for (_, packet) in recorded.into_iter().filter(|(_, packet)| kinds.insert(packet.command().0)) {
+        let mut pair = Pair::in_sync(3);
+        for socket in [pair.nodes[0].meta, pair.nodes[0].data].into_iter().flatten() {
+            pair.handle(0, Event::Received { socket, volume: 9, packet: packet.clone(), payload: None });
+        }
+    }
+    let mut pair = Pair::in_sync(3);
+    pair.handle(0, Event::ResyncWaits { volume: 9, waits: true });
+    assert_eq!(pair.run_command(0, AdminCommand::Detach { volume: 9 }), 127);
+}
+
+#[test]
+#[should_panic(expected = "has no data")]
+fn a_write_without_data_does_not_become_zeroes() {
+    let mut pair = Pair::in_sync(3);
+    let op = IoRequest::Write { range: SectorRange::new(0, 8), fua: false };
+    pair.handle(0, Event::Submit { volume: 0, request: IoRequestId(1), op, payload: None });
+    pair.until_holds(|pair| !pair.completed.is_empty());
 }
