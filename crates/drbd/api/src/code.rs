@@ -48,6 +48,8 @@ pub const NET_CONFIGURED: i32 = 125;
 pub const DISK_CONFIGURED: i32 = 124;
 /// The backing device is smaller than the device size.
 pub const DISK_TOO_SMALL: i32 = 111;
+/// `ERR_DISCARD_IMPOSSIBLE`: a Primary cannot discard its data.
+pub const DISCARD_IMPOSSIBLE: i32 = 123;
 /// `ERR_MINOR_INVALID`: the device does not exist.
 pub const MINOR_INVALID: i32 = 127;
 /// An I/O error occurred on the metadata device.

@@ -200,6 +200,27 @@ impl State {
         self.transition_error(next, is_exchanging_state).map_or(Ok(()), Err)
     }
 
+    /// Returns the error code if a full resync in which this node is `side` lacks a disk, or would overwrite the
+    /// only usable data. [`Self::check`] cannot tell, because `sanitized` declares any source UpToDate.
+    pub fn full_resync_error(self, side: ConnectionState) -> Option<i32> {
+        let (source, target) = match side {
+            C::StartingSyncS => (self.disk, self.pdsk),
+            C::StartingSyncT => (self.pdsk, self.disk),
+            _ => return None,
+        };
+        if self.conn != C::Connected {
+            None
+        } else if self.disk < D::Inconsistent {
+            Some(code::NO_LOCAL_DISK)
+        } else if self.pdsk < D::Inconsistent {
+            Some(code::NO_REMOTE_DISK)
+        } else if source == D::Inconsistent && target > D::Inconsistent {
+            Some(code::NO_UP_TO_DATE_DISK)
+        } else {
+            None
+        }
+    }
+
     /// Whether writes are sent to the peer (`drbd_should_do_remote`).
     pub fn replicates(self) -> bool {
         self.pdsk == D::UpToDate

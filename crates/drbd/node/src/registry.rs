@@ -292,7 +292,12 @@ fn device_status(thread: &ThreadHandle, minor: u32) -> Option<DeviceStatus> {
 }
 
 fn execute(thread: &ThreadHandle, command: AdminCommand, disk: Option<OpenDisk>) -> Outcome {
-    thread
-        .request(|reply| resource_thread::ThreadCommand::Admin { command, disk, reply })
-        .unwrap_or_else(|| Err(refused(code::INTERRUPTED, "the resource's thread has exited")))
+    thread.request(|reply| resource_thread::ThreadCommand::Admin { command, disk, reply }).unwrap_or_else(
+        || {
+            Err(refused(
+                code::INTERRUPTED,
+                "the resource's thread has exited, so the outcome is unknown; run `drbdadm status`",
+            ))
+        },
+    )
 }

@@ -93,6 +93,8 @@ struct SystemPorts {
     request_counter: u64,
     lent_pages: lent_pages::LentPages,
     pending_commands: HashMap<CommandId, Sender<Outcome>>,
+    /// The volume of each unanswered `Attach`. Its disk is open already, and is closed if the engine refuses it.
+    attaching: HashMap<CommandId, u16>,
     command_counter: u64,
     /// Disk operations that completed without I/O. They are reported in the next loop iteration, to avoid
     /// re-entering the driver.
@@ -196,6 +198,7 @@ impl ResourceThread {
             request_counter: 0,
             lent_pages: lent_pages::LentPages::default(),
             pending_commands: HashMap::new(),
+            attaching: HashMap::new(),
             command_counter: 0,
             immediate_completions: VecDeque::new(),
             connect_failed: false,

@@ -17,6 +17,7 @@ mod proc_drbd;
 pub mod refusal;
 mod service_manager;
 pub mod session;
+mod shrink;
 pub mod status_json;
 pub mod status_shell;
 pub mod status_text;

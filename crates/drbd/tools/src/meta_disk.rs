@@ -16,7 +16,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use drbd_format::Malformed;
-use drbd_format::meta::{DiskSizes, Layout, Placement, SUPER_BLOCK_BYTES, SuperBlock, TooSmall};
+use drbd_format::meta::{DiskSizes, Layout, MetaFlags, Placement, SUPER_BLOCK_BYTES, SuperBlock, TooSmall};
 
 pub use last_known::LastKnown;
 
@@ -24,6 +24,7 @@ pub use apply_al::apply_al;
 pub use check_resize::check_resize;
 pub use create::{NewMetaData, create_md};
 pub use dump::{dstate, dump_md};
+pub(crate) use existing_data::file_system_on;
 pub use restore::{Dump, DumpError, restore_md, verify_dump};
 
 /// drbdmeta's exit status if the device cannot be opened or is in use.
@@ -172,6 +173,23 @@ impl MetaDisk {
     fn failed(&self, step: &str, error: &io::Error) -> Failed {
         eprintln!("{step}({}) failed: {}", self.path.display(), system_text(error));
         Failed { status: 10 }
+    }
+}
+
+/// Opens an attached disk for reading. The daemon's writes bypass the page cache, so that is dropped first.
+fn open_attached(path: &Path) -> io::Result<File> {
+    let file = File::open(path)?;
+    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
+    Ok(file)
+}
+
+/// Tells the user if meta-data that is about to be discarded records changes that the peer lacks.
+fn name_unreplicated_changes(disk: &MetaDisk, block: &SuperBlock) {
+    if block.flags.has(MetaFlags::CONSISTENT) && block.uuids[1] != 0 {
+        eprintln!(
+            "{} has data that its peer lacks. Without this meta-data, the next resync overwrites that data.",
+            disk.path.display()
+        );
     }
 }
 

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use control::{Client, ControlError, run_directory};
-use drbd_api::admin::{Command, Configuration, Refusal, Response, SOCKET, StateChange};
+use drbd_api::admin::{Command, Configuration, ConfiguredDisk, Refusal, Response, SOCKET, StateChange};
 use drbd_api::status::{DeviceStatus, ResourceStatus};
 
 use crate::service_manager::{self, UNIT, UnitFailed};
@@ -32,6 +32,12 @@ pub enum SessionError {
     /// Communication over the control socket failed.
     #[error(transparent)]
     Control(#[from] ControlError),
+    /// A command was sent, and its reply did not arrive.
+    #[error(
+        "the outcome is unknown: {0}\nThe daemon may have carried out the command, or may still do so. \
+         `drbdadm status` and `drbdsetup show` print the present state."
+    )]
+    OutcomeUnknown(ControlError),
     #[error("cannot start the daemon: {0}")]
     Start(StartError),
     /// The daemon's reply is of the wrong kind for the command.
@@ -121,7 +127,16 @@ impl Session {
     /// # Errors
     /// If the daemon does not reply.
     pub fn command(&mut self, command: &Command) -> Result<Result<Vec<String>, Refusal>, SessionError> {
-        match self.client.call(command)? {
+        if let Some(refusal) = crate::shrink::check(self, command)? {
+            return Ok(Err(refusal));
+        }
+        let response = self.client.call(command).map_err(|error| match error {
+            ControlError::Timeout { .. } | ControlError::Closed { .. } | ControlError::Transfer { .. } => {
+                SessionError::OutcomeUnknown(error)
+            }
+            _ => SessionError::Control(error),
+        })?;
+        match response {
             Response::Done { warnings } => Ok(Ok(warnings)),
             Response::Refused(refusal) => Ok(Err(refusal)),
             other => Err(SessionError::UnexpectedReply(kind(&other))),
@@ -162,6 +177,15 @@ impl Session {
             Response::Changes { count, changes } => Ok((count, changes)),
             other => Err(SessionError::UnexpectedReply(kind(&other))),
         }
+    }
+
+    /// The configuration of a minor's disk, or `None` if it is diskless.
+    ///
+    /// # Errors
+    /// If the daemon does not reply.
+    pub fn configured_disk(&mut self, minor: u32) -> Result<Option<ConfiguredDisk>, SessionError> {
+        let minors = self.configurations(None)?.into_iter().flat_map(|resource| resource.minors);
+        Ok(minors.filter(|found| found.minor == minor).find_map(|found| found.disk))
     }
 
     /// The running configuration of one resource or all.

@@ -2,7 +2,7 @@
 
 use drbd_api::admin::ReplicationProtocol;
 use drbd_api::code;
-use drbd_format::names::ConnectionState as C;
+use drbd_format::names::{ConnectionState as C, Role};
 
 use crate::admin::fencing::DONT_CARE;
 use crate::admin::net_options::validation_error;
@@ -44,6 +44,9 @@ impl Commands<'_> {
             AdminCommand::Connect { local, peer, options, connect_params } => {
                 if self.connection.configuration().is_some() {
                     return self.ctx.reply(ticket, Err(refused(code::NET_CONFIGURED)));
+                }
+                if connect_params.discard_my_data && self.devices.role() == Role::Primary {
+                    return self.ctx.reply(ticket, Err(refused(code::DISCARD_IMPOSSIBLE)));
                 }
                 if let Some(error_code) = validation_error(&options) {
                     return self.ctx.reply(ticket, Err(refused(error_code)));

@@ -4,7 +4,7 @@ use drbd_api::code;
 use drbd_format::names::ConnectionState as C;
 use drbd_format::wire::Packet;
 
-use crate::admin::refusal::refused;
+use crate::admin::refusal::unknown_on_peer;
 use crate::admin::role_change::FenceResult;
 use crate::connection::handshake::HandshakeStage;
 use crate::event::{Action, Level, SocketId};
@@ -116,7 +116,7 @@ impl Teardown<'_> {
                 self.detacher().detach_reply_received(ticket, volume, code::SUCCESS)
             }
             Some(PendingStateChange::Resync { ticket, .. }) => {
-                self.ctx.reply(ticket, Err(refused(code::NEED_CONNECTION)))
+                self.ctx.reply(ticket, Err(unknown_on_peer(code::NEED_CONNECTION)))
             }
             Some(PendingStateChange::Disconnect { ticket, .. }) if why != C::Disconnecting => {
                 // The connection failed during the disconnect request, which has the same result.

@@ -5,7 +5,7 @@
 //!
 //! Upstream: `drbd_adm_resize`, `drbd_determine_dev_size` (drbd_nl.c).
 
-use drbd_api::admin::ResizeParams;
+use drbd_api::admin::{Refusal, ResizeParams};
 use drbd_api::code;
 use drbd_format::meta::{AlSize, Layout, MetaFlags};
 use drbd_format::names::{ConnectionState as C, Role};
@@ -108,7 +108,13 @@ impl Resizer<'_> {
             return self.ctx.reply(ticket, Err(refused(error_code)));
         }
         let Some(disk) = &mut device.disk else { return };
-        disk.known_bytes = disk.sizes.data_bytes;
+        let capacity = disk.present_layout().usable_sectors;
+        if params.size_sectors > capacity {
+            let detail =
+                format!("the size is {} sectors, and this disk has room for {capacity}", params.size_sectors);
+            return self.ctx.reply(ticket, Err(Refusal { code: code::DISK_TOO_SMALL, detail }));
+        }
+        let previous_bytes = std::mem::replace(&mut disk.known_bytes, disk.sizes.data_bytes);
         let previous_size = std::mem::replace(&mut disk.options.size_sectors, params.size_sectors);
         let al = params.new_al_size(disk.layout.al_size());
         let flags = if params.assume_peer_has_space { flags::FORCED } else { 0 }
@@ -118,6 +124,7 @@ impl Resizer<'_> {
             Ok(None) => self.finish_resize_command(volume, ticket, flags, false),
             Err(error_code) => {
                 if let Some(disk) = self.devices[volume].disk.as_mut() {
+                    disk.known_bytes = previous_bytes;
                     disk.options.size_sectors = previous_size;
                 }
                 self.ctx.reply(ticket, Err(refused(error_code)));

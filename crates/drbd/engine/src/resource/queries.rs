@@ -14,11 +14,6 @@ use crate::state::State;
 use crate::time::Instant;
 
 impl Resource {
-    /// Whether the volume exists and has a disk attached.
-    pub fn has_disk(&self, volume: u16) -> bool {
-        self.devices.get(volume).is_some_and(|device| device.disk.is_some())
-    }
-
     pub fn name(&self) -> &str {
         self.ctx.name()
     }

@@ -4,12 +4,13 @@
 //! Upstream: `drbd_adm_pause_sync`, `drbd_adm_invalidate`, `drbd_adm_invalidate_peer`, `drbd_adm_new_c_uuid`
 //! (drbd_nl.c), `abw_start_sync` (drbd_state.c).
 
+use drbd_api::admin::Refusal;
 use drbd_api::code;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{Packet, StateWord, UuidFlags};
 use units::SectorRange;
 
-use crate::admin::refusal::refused;
+use crate::admin::refusal::{refused, unknown_on_peer};
 use crate::connection::protocol_version::PROTOCOL_SKIP_INITIAL_SYNC;
 use crate::event::CommandId;
 use crate::jobs::ResyncCommands;
@@ -67,6 +68,10 @@ impl ResyncCommands<'_> {
         if !alone && os.conn < C::Connected {
             return self.ctx.reply(ticket, Err(refused(code::NEED_CONNECTION)));
         }
+        if let Some(error_code) = os.full_resync_error(side) {
+            let detail = format!("this node's disk is {}, the peer's is {}", os.disk, os.pdsk);
+            return self.ctx.reply(ticket, Err(Refusal { code: error_code, detail }));
+        }
         let primaries = self.devices.primaries(self.connection);
         if let Err(error_code) =
             os.check(State::sanitized(ns), primaries, self.connection.is_exchanging_state())
@@ -106,13 +111,11 @@ impl ResyncCommands<'_> {
             (side, os.conn),
             (C::StartingSyncT, C::WFBitMapT | C::WFSyncUUID) | (C::StartingSyncS, C::WFBitMapS)
         );
-        let refusal = match reply {
-            reply if reply < code::SUCCESS => Some(reply),
-            _ if overtaken => None,
-            _ => os.check(ns, primaries, false).err(),
-        };
-        if let Some(error_code) = refusal {
-            return self.ctx.reply(ticket, Err(refused(error_code)));
+        if reply < code::SUCCESS {
+            return self.ctx.reply(ticket, Err(refused(reply)));
+        }
+        if !overtaken && let Err(error_code) = os.check(ns, primaries, false) {
+            return self.ctx.reply(ticket, Err(unknown_on_peer(error_code)));
         }
         self.transitions().apply(volume, ns);
         self.ctx.reply(ticket, Ok(Vec::new()));
@@ -130,6 +133,13 @@ impl ResyncCommands<'_> {
             && self.connection.agreed().protocol >= PROTOCOL_SKIP_INITIAL_SYNC;
         if !skips && device.state().conn != C::StandAlone {
             return self.ctx.reply(ticket, Err(refused(code::CONNECTED)));
+        }
+        if skips && device.state().pdsk != D::Inconsistent {
+            let detail = format!(
+                "the peer's disk is {}; only two new disks can skip the first sync",
+                device.state().pdsk
+            );
+            return self.ctx.reply(ticket, Err(Refusal { code: code::CONNECTED, detail }));
         }
         if skips {
             self.ctx.info("Preparing to skip initial sync");

@@ -281,6 +281,9 @@ impl StateExchange<'_> {
             device.send_uuids(ctx, connection);
             device.send_state(ctx, connection);
         }
-        self.connection.clear_connect_params();
+        // `--discard-my-data` and `--tentative` apply to the first comparison of every volume.
+        if !self.devices.is_exchanging_state(self.connection) {
+            self.connection.clear_connect_params();
+        }
     }
 }

@@ -56,6 +56,8 @@ impl StateRequests<'_> {
             code::NOT_SUPPORTED
         } else if concurrent || (ns.role == Role::Primary && self.role_changes.is_demoting(volume)) {
             code::CONCURRENT_STATE_CHANGE
+        } else if let Some(error_code) = os.full_resync_error(val.conn) {
+            error_code
         } else if ns == os {
             code::NOTHING_TO_DO
         } else if takes_last_data {

@@ -8,6 +8,7 @@ mod epochs;
 use crate::fresh_disk;
 mod handshake;
 mod hostile;
+mod last_copy;
 mod less_durable;
 mod losses;
 mod pair;

@@ -196,12 +196,10 @@ impl ResourceThread {
                 ports.command_counter += 1;
                 let ticket = CommandId(ports.command_counter);
                 ports.pending_commands.insert(ticket, reply);
-                let attached =
-                    if let AdminCommand::Attach { volume, .. } = &command { Some(*volume) } else { None };
-                self.driver.handle(Event::Admin { ticket, command });
-                if let Some(volume) = attached.filter(|&v| !self.driver.engine.has_disk(v)) {
-                    self.driver.ports.disks.remove(&volume);
+                if let AdminCommand::Attach { volume, .. } = &command {
+                    ports.attaching.insert(ticket, *volume);
                 }
+                self.driver.handle(Event::Admin { ticket, command });
             }
             ThreadCommand::SetResizer { volume, resizer } => {
                 self.driver.ports.resizers.insert(volume, resizer);

@@ -141,6 +141,11 @@ impl Ports for SystemPorts {
     }
 
     fn complete_command(&mut self, ticket: CommandId, outcome: Outcome) {
+        if let Some(volume) = self.attaching.remove(&ticket)
+            && outcome.is_err()
+        {
+            self.disks.remove(&volume);
+        }
         if let Some(reply) = self.pending_commands.remove(&ticket) {
             // The requesting thread may have stopped waiting.
             let _ = reply.send(outcome);

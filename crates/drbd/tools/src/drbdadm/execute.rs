@@ -85,8 +85,11 @@ impl<'a> Executor<'a> {
                 worst = worst.max(self.become_primary(&steps));
                 continue;
             }
-            for step in steps {
-                let status = self.step(&step);
+            for (at, step) in steps.iter().enumerate() {
+                let status = self.step(step);
+                if status != 0 {
+                    self.name_completed(&steps[..at]);
+                }
                 worst = worst.max(status);
                 if status >= EXIT_FATAL {
                     return Ok(status);
@@ -97,6 +100,20 @@ impl<'a> Executor<'a> {
             }
         }
         Ok(worst)
+    }
+
+    /// Names the changes that were made before a step failed, because a command on several volumes is one call for
+    /// each of them.
+    fn name_completed(&self, steps: &[Step<'_>]) {
+        let is_query = |step: &Step<'_>| {
+            matches!(
+                step,
+                Step::State(..) | Step::Status(_) | Step::WaitConnect(_) | Step::Meta(_, "dump-md", _)
+            )
+        };
+        for step in steps.iter().filter(|step| !is_query(step)) {
+            eprintln!("Command '{}' had succeeded before, and is not undone", step.line(self.node));
+        }
     }
 
     /// The daemon's status of `resource`, or `None` if it is not up. Starts the daemon if necessary.
@@ -145,7 +162,12 @@ impl<'a> Executor<'a> {
         if self.cli.dry_run {
             return 0;
         }
-        let status = self.execute(step).unwrap_or_else(|error| report(&error));
+        let status = self.execute(step).unwrap_or_else(|error| {
+            // On this connection, a late reply would be taken for the next command's.
+            self.session = None;
+            self.is_session_tried = false;
+            report(&error)
+        });
         if status != 0 {
             eprintln!("Command '{line}' terminated with exit code {status}");
             hint::print(step, status);

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use drbd_api::admin::{Command, ConfiguredConnection, ConfiguredDisk, ConnectParams, MetaIndex, Refusal};
+use drbd_api::admin::{Command, ConfiguredConnection, ConnectParams, MetaIndex, Refusal};
 use drbd_api::status::{DeviceStatus, ResourceStatus};
 use drbd_conf::effective;
 use drbd_format::meta::MetaFlags;
@@ -125,17 +125,11 @@ fn device(session: &mut Session, word: &str) -> Result<Option<(ResourceStatus, D
     minor_of(word).map_or(Ok(None), |minor| session.minor(minor))
 }
 
-/// The configuration of a minor's disk, or `None` if it is diskless.
-fn configured_disk(session: &mut Session, minor: u32) -> Result<Option<ConfiguredDisk>, SessionError> {
-    let minors = session.configurations(None)?.into_iter().flat_map(|resource| resource.minors);
-    Ok(minors.filter(|found| found.minor == minor).find_map(|found| found.disk))
-}
-
 /// Records the size of an attached disk, so that its meta-data can be found if it grows while detached.
 /// Upstream: `lk_bdev_scmd`.
 fn check_resize(session: &mut Session, word: &str) -> Result<u8, SessionError> {
     let Some(minor) = minor_of(word) else { return Ok(no_minor(word)) };
-    if let Some(disk) = configured_disk(session, minor)? {
+    if let Some(disk) = session.configured_disk(minor)? {
         LastKnown::record_attached(minor, &disk.disk, disk.meta_index.into());
     }
     Ok(0)
@@ -340,7 +334,7 @@ fn command(session: &mut Session, call: &Call) -> Result<Result<Command, u8>, Se
                 "pause-sync" | "resume-sync" | "invalidate" | "invalidate-remote" | "suspend-io"
                 | "resume-io" | "outdate" => minor_command(verb, minor),
                 "disk-options" => {
-                    let disk = configured_disk(session, minor)?;
+                    let disk = session.configured_disk(minor)?;
                     let present = disk.filter(|_| !call.has("set-defaults")).map(|disk| disk.options);
                     let options = effective::disk_options_over(present.unwrap_or_default(), settings);
                     Command::DiskOptions { minor, options }

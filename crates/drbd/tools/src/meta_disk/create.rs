@@ -5,7 +5,9 @@ use drbd_format::meta::{AlSize, DiskSizes, Layout, Placement, SuperBlock, TooSma
 
 use super::check_resize::{at_last_known, move_to_the_end};
 use super::conversion::{self, ForeignMetaData};
-use super::{Failed, MetaDisk, bitmap_bytes, existing_data, is_confirmed, size_text};
+use super::{
+    Failed, MetaDisk, bitmap_bytes, existing_data, is_confirmed, name_unreplicated_changes, size_text,
+};
 
 /// Zeroes are written in chunks of this size.
 const PIECE_BYTES: u64 = 1 << 20;
@@ -51,7 +53,10 @@ fn create(disk: &MetaDisk, wanted: NewMetaData) -> Result<(), Failed> {
     })?;
     let former = disk.existing();
     match &former {
-        Some((_, former)) => ask_to_overwrite(disk, former, force)?,
+        Some((block, former)) => {
+            name_unreplicated_changes(disk, block);
+            ask_to_overwrite(disk, former, force)?;
+        }
         None => {
             if let Some((block, old)) = at_last_known(disk, force)
                 && !force

@@ -1,8 +1,11 @@
 //! Detects file systems and other data that writing meta-data would destroy.
 
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
 use drbd_format::meta::{Layout, Placement};
 
-use super::{Failed, MetaDisk, is_confirmed};
+use super::{Failed, MetaDisk, is_confirmed, open_attached};
 
 /// Number of bytes at the start of a device that are examined for file systems and other existing data.
 const PROBE_BYTES: usize = 68 * 1024;
@@ -70,6 +73,16 @@ fn recognise(data: &[u8]) -> Contents {
         return Contents::FileSystem { name: "xfs filesystem", bytes: blocks.saturating_mul(block_bytes) };
     }
     Contents::SomeData
+}
+
+/// Returns the name and the size in bytes of the file system on an attached disk, if it records one that is known.
+pub fn file_system_on(disk: &Path) -> Option<(&'static str, u64)> {
+    let mut data = vec![0; PROBE_BYTES];
+    open_attached(disk).and_then(|file| file.read_exact_at(&mut data, 0)).ok()?;
+    match recognise(&data) {
+        Contents::FileSystem { name, bytes } => Some((name, bytes)),
+        _ => None,
+    }
 }
 
 /// Checks whether new meta-data would harm existing data. Refuses if it certainly would, and asks for

@@ -175,10 +175,11 @@ pub fn invalidate(disk: &MetaDisk) -> Result<(), Failed> {
 /// # Errors
 /// If the user declines, or on an I/O error.
 pub fn wipe_md(disk: &MetaDisk, force: bool) -> Result<(), Failed> {
-    let Some((_, layout)) = disk.existing() else {
+    let Some((block, layout)) = disk.existing() else {
         eprintln!("There appears to be no drbd meta data to wipe out?");
         return Ok(());
     };
+    super::name_unreplicated_changes(disk, &block);
     if !is_confirmed("Do you really want to wipe out the DRBD meta data?", force) {
         println!("Operation cancelled.");
         return Err(Failed { status: 1 });

@@ -44,6 +44,8 @@ impl Rng {
 /// two DRBD engines.
 pub enum PendingEvent {
     Io(Tag),
+    /// A disk operation that fails.
+    FailedIo(Tag),
     Inspection(Tag, Inspection),
     Handler(HandlerRun),
     Dialled(SocketId),
@@ -83,6 +85,8 @@ pub struct Pair {
     pub stalls_discards: bool,
     /// What node 0 would find on its disk after a power cut.
     pub durable: Durable,
+    /// The node whose next data write fails.
+    fails_write: Option<usize>,
 }
 
 impl Pair {
@@ -129,6 +133,7 @@ impl Pair {
             hung: None,
             stalls_discards: false,
             durable: Durable::default(),
+            fails_write: None,
         };
         for n in 0..2 {
             for volume in 0..volumes {
@@ -231,6 +236,27 @@ impl Pair {
         self.handle(n, Event::IoDone { tag, outcome: Err(IoFault) });
     }
 
+    /// Runs both nodes until neither has an event queued.
+    pub fn settle_all(&mut self) {
+        self.until_holds(|pair| pair.nodes.iter().all(|node| node.due.is_empty()));
+    }
+
+    /// Writes a block on node 0, and fails that write on the disk of node `n`.
+    pub fn fail_next_write(&mut self, n: usize) {
+        self.fails_write = Some(n);
+        self.submit(0, IoRequest::Write { range: SectorRange::new(0, 8), fua: false });
+        self.until_holds(|pair| pair.fails_write.is_none());
+    }
+
+    /// Submits a request for volume 0 on node `n`.
+    pub fn submit(&mut self, n: usize, op: IoRequest) -> IoRequestId {
+        let request = IoRequestId(self.number());
+        let payload =
+            matches!(op, IoRequest::Write { .. }).then(|| Payload(Payload::FROM_DRIVER | request.0));
+        self.handle(n, Event::Submit { volume: 0, request, op, payload });
+        request
+    }
+
     /// Tells test node `n` to attach `disk` as DRBD volume 0, without waiting for the command to complete.
     pub fn attach_disk(&mut self, n: usize, disk: Box<FoundDisk>) {
         let options = DiskOptions { al_extents: 7, ..DiskOptions::default() };
@@ -267,6 +293,10 @@ impl Pair {
         for action in actions {
             self.durable.issued(n, &action);
             match action {
+                Action::Write { tag, .. } if self.fails_write == Some(n) => {
+                    self.fails_write = None;
+                    self.nodes[n].due.push_back(PendingEvent::FailedIo(tag));
+                }
                 Action::Write { tag, .. }
                 | Action::Read { tag, .. }
                 | Action::Flush { tag, .. }
@@ -356,6 +386,7 @@ impl Pair {
                     if !self.is_reliable && self.rng.below(300) == 0 { Err(IoFault) } else { Ok(()) };
                 self.handle(n, Event::IoDone { tag, outcome });
             }
+            Some(PendingEvent::FailedIo(tag)) => self.handle(n, Event::IoDone { tag, outcome: Err(IoFault) }),
             Some(PendingEvent::Handler(run)) => self.handle(n, Event::HandlerExited { run, status: 0 }),
             Some(PendingEvent::Inspection(tag, question)) => {
                 self.numbers += 1;
@@ -400,9 +431,6 @@ impl Pair {
             2 => IoRequest::Discard(range),
             _ => IoRequest::Write { range, fua: false },
         };
-        let request = IoRequestId(self.number());
-        let payload =
-            matches!(op, IoRequest::Write { .. }).then(|| Payload(Payload::FROM_DRIVER | request.0));
-        self.handle(0, Event::Submit { volume: 0, request, op, payload });
+        self.submit(0, op);
     }
 }

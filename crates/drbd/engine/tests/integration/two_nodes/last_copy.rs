@@ -1,0 +1,131 @@
+//! Tests of the commands that discard data: they act on every volume, and never on the only good copy.
+
+use std::net::SocketAddr;
+
+use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions, ResizeParams};
+use drbd_api::code;
+use drbd_engine::event::{AdminCommand, Event};
+use drbd_format::names::{ConnectionState as C, DiskState as D};
+use drbd_format::wire::{Packet, StateWord};
+
+use crate::two_nodes::fresh_disk::fresh_disk;
+use crate::two_nodes::pair::{DISK_BYTES, Pair};
+
+const VOLUMES: u16 = 3;
+
+fn all_are(pair: &Pair, connection: C, disk: D) -> bool {
+    let mut devices = pair.nodes.iter().flat_map(|node| node.engine.status().devices);
+    devices.all(|device| (device.connection, device.disk) == (connection, disk))
+}
+
+impl Pair {
+    pub fn connect(&mut self, n: usize, connect_params: ConnectParams) -> i32 {
+        let address = |n: usize| SocketAddr::from(([127, 0, 0, 1], n as u16 + 1));
+        let options = NetOptions::default();
+        self.run_command(
+            n,
+            AdminCommand::Connect { local: address(n), peer: address(1 - n), options, connect_params },
+        )
+    }
+}
+
+/// Returns a StandAlone pair in which both nodes are Primary of all volumes.
+fn split_brain(seed: u64) -> Pair {
+    let mut pair = Pair::of(seed, VOLUMES, &NetOptions::default());
+    pair.is_reliable = true;
+    pair.until_holds(|pair| all_are(pair, C::Connected, D::Inconsistent));
+    for volume in 0..VOLUMES {
+        assert_eq!(pair.run_command(0, AdminCommand::NewCurrentUuid { volume, clear_bitmap: true }), 0);
+    }
+    pair.until_holds(|pair| all_are(pair, C::Connected, D::UpToDate));
+    for n in 0..2 {
+        assert_eq!(pair.run_command(n, AdminCommand::Disconnect { force: true }), 0);
+        for volume in 0..VOLUMES {
+            assert_eq!(pair.run_command(n, AdminCommand::Primary { volume, force: false }), 0);
+        }
+    }
+    pair
+}
+
+fn current_uuids(pair: &Pair, n: usize) -> Vec<u64> {
+    pair.nodes[n].engine.status().devices.iter().map(|device| device.uuids[0] & !1).collect()
+}
+
+#[test]
+fn discard_my_data_resolves_every_volume() {
+    let discard = ConnectParams { discard_my_data: true, tentative: false };
+    for seed in 0..5 {
+        let mut pair = split_brain(seed);
+        let survivor = current_uuids(&pair, 0);
+        for volume in 0..VOLUMES {
+            assert_eq!(pair.connect(1, discard), code::DISCARD_IMPOSSIBLE);
+            assert_eq!(pair.run_command(1, AdminCommand::Secondary { volume }), 0);
+        }
+        assert_eq!(pair.connect(1, discard), 0);
+        assert_eq!(pair.connect(0, ConnectParams::default()), 0);
+        pair.until_holds(|pair| all_are(pair, C::Connected, D::UpToDate));
+        assert_eq!(current_uuids(&pair, 1), survivor);
+    }
+}
+
+#[test]
+fn a_dry_run_covers_the_volumes_after_a_diskless_one() {
+    let mut pair = split_brain(1);
+    for volume in 0..VOLUMES {
+        assert_eq!(pair.run_command(1, AdminCommand::Secondary { volume }), 0);
+    }
+    assert_eq!(pair.run_command(1, AdminCommand::Detach { volume: 0 }), 0);
+    pair.connect(1, ConnectParams { discard_my_data: true, tentative: true });
+    pair.connect(0, ConnectParams::default());
+    pair.until_logged("dry-run connect: Would become SyncTarget");
+}
+
+/// Returns a connected pair of Secondaries in which a write has failed on node 1, so that only node 0 is UpToDate.
+fn with_one_good_disk() -> Pair {
+    let mut pair = Pair::in_sync(1);
+    let options = DiskOptions { on_io_error: 0, ..DiskOptions::default() };
+    assert_eq!(pair.run_command(1, AdminCommand::DiskOptions { volume: 0, options }), 0);
+    pair.settle_all();
+    pair.fail_next_write(1);
+    pair.until_holds(|pair| pair.state(0) == (C::Connected, D::UpToDate, D::Inconsistent));
+    assert_eq!(pair.run_command(0, AdminCommand::Secondary { volume: 0 }), 0);
+    pair
+}
+
+#[test]
+fn an_inconsistent_disk_never_overwrites_the_only_good_one() {
+    let mut pair = with_one_good_disk();
+    assert_eq!(pair.run_command(0, AdminCommand::Invalidate { volume: 0 }), code::NO_UP_TO_DATE_DISK);
+    assert_eq!(pair.run_command(1, AdminCommand::InvalidateRemote { volume: 0 }), code::NO_UP_TO_DATE_DISK);
+    // A peer of another implementation asks without checking.
+    let packet =
+        Packet::StateChgReq { mask: StateWord(31 << 4), val: StateWord(u32::from(C::StartingSyncS.0) << 4) };
+    let socket = pair.nodes[0].data.expect("connected");
+    pair.handle(0, Event::Received { socket, volume: 0, packet, payload: None });
+    assert_eq!(pair.sent.last(), Some(&(0, Packet::StateChgReply(code::NO_UP_TO_DATE_DISK))));
+    pair.settle_all();
+    assert_eq!(pair.state(0), (C::Connected, D::UpToDate, D::Inconsistent));
+    assert_eq!(pair.run_command(1, AdminCommand::Invalidate { volume: 0 }), 0);
+    pair.until((C::Connected, D::UpToDate, D::UpToDate));
+}
+
+#[test]
+fn a_diskless_peer_is_neither_synced_nor_declared_equal() {
+    let mut pair = Pair::without_disk_faults(1);
+    pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
+    assert_eq!(pair.run_command(1, AdminCommand::Detach { volume: 0 }), 0);
+    pair.until_holds(|pair| pair.state(0).2 == D::Diskless);
+    assert_eq!(pair.run_command(0, AdminCommand::Invalidate { volume: 0 }), code::NO_REMOTE_DISK);
+    assert_eq!(pair.run_command(0, AdminCommand::InvalidateRemote { volume: 0 }), code::NO_REMOTE_DISK);
+    let skip = AdminCommand::NewCurrentUuid { volume: 0, clear_bitmap: true };
+    assert_eq!(pair.run_command(0, skip), code::CONNECTED);
+    assert_eq!(pair.state(0), (C::Connected, D::Inconsistent, D::Diskless));
+}
+
+#[test]
+fn a_size_beyond_the_disk_is_refused() {
+    let mut pair = Pair::in_sync(1);
+    let size_sectors = fresh_disk(DISK_BYTES).layout.usable_sectors + 8;
+    let resize_params = ResizeParams { size_sectors, ..ResizeParams::default() };
+    assert_eq!(pair.run_command(0, AdminCommand::Resize { volume: 0, resize_params }), code::DISK_TOO_SMALL);
+}
