@@ -389,6 +389,10 @@ pub enum MetaBlock {
         page: u32,
         bits: Page,
     },
+    /// Zeroes, in the place of a superblock that the metadata has moved away from.
+    ErasedSuperBlock {
+        offset_bytes: u64,
+    },
 }
 
 /// A step of a metadata job. The driver completes each step before it starts the next.
@@ -539,6 +543,13 @@ pub enum Action {
     Resized {
         volume: u16,
         sectors: u64,
+    },
+    /// Internal metadata has moved to the end of a disk of `disk_bytes`.
+    MetadataMoved {
+        volume: u16,
+        minor: u32,
+        disk_bytes: u64,
+        device_uuid: u64,
     },
     /// Reports a change that may pause or resume the devices that depend on this one through `resync-after`.
     ResyncActivityChanged {

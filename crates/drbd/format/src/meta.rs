@@ -4,10 +4,14 @@
 //! `drbd_md_set_sector_offsets` (drbd_nl.c), and drbdmeta(8) for the content of fresh metadata.
 
 mod convert;
+mod extension;
+mod last_known;
 mod layout;
 mod super_block;
 
 pub use convert::ConvertedSuperBlock;
+pub use extension::Extension;
+pub use last_known::LastKnown;
 pub use layout::{AlSize, DiskSizes, Layout, Placement, TooSmall};
 pub use super_block::{Magic, MetaFlags, SUPER_BLOCK_BYTES, SuperBlock};
 

@@ -15,7 +15,7 @@ use drbd_engine::event::{
     Action, Event, Inspection, InspectionResult, Integrity, IoFault, PacketData, Payload, Slice, SocketId,
     Tag,
 };
-use drbd_format::meta::Layout;
+use drbd_format::meta::{LastKnown, Layout};
 use drbd_format::wire::{Agreed, Packet};
 use rustc_hash::FxHashMap;
 
@@ -326,6 +326,11 @@ impl<P: Ports> Driver<P> {
                 self.ports.drop_disk(volume);
             }
             Action::Resized { volume, sectors } => self.ports.resized(volume, sectors),
+            Action::MetadataMoved { volume, minor, disk_bytes, device_uuid } => self.ports.metadata_moved(
+                volume,
+                minor,
+                LastKnown { bytes: disk_bytes, path: None, device_uuid },
+            ),
             Action::ResyncActivityChanged { minor, activity } => {
                 self.ports.resync_state_changed(minor, activity)
             }

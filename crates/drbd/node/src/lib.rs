@@ -19,6 +19,7 @@ mod event_log;
 mod frontends;
 mod handlers;
 mod handover;
+mod last_known;
 mod module_parameters;
 mod packet_decoder;
 mod peer_socket;

@@ -8,6 +8,7 @@ mod dump;
 mod existing_data;
 pub mod generations;
 pub mod last_known;
+mod locate;
 mod restore;
 
 use std::fs::{File, OpenOptions};
@@ -16,9 +17,9 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use drbd_format::Malformed;
-use drbd_format::meta::{DiskSizes, Layout, MetaFlags, Placement, SUPER_BLOCK_BYTES, SuperBlock, TooSmall};
-
-pub use last_known::LastKnown;
+use drbd_format::meta::{
+    DiskSizes, LastKnown, Layout, MetaFlags, Placement, SUPER_BLOCK_BYTES, SuperBlock, TooSmall,
+};
 
 pub use apply_al::apply_al;
 pub use check_resize::check_resize;
@@ -138,22 +139,30 @@ impl MetaDisk {
 
     /// Writes the superblock and syncs. This commits everything written before.
     fn write_super_block(&self, block: &SuperBlock, layout: &Layout) -> Result<(), Failed> {
-        self.write_at(&block.encode(), layout.md_offset_bytes)?;
-        self.sync()?;
+        self.write_durably(&block.encode(), layout.md_offset_bytes)?;
         self.record_last_known(block);
         Ok(())
+    }
+
+    fn erase_super_block(&self, layout: &Layout) -> Result<(), Failed> {
+        self.write_durably(&[0; SUPER_BLOCK_BYTES], layout.md_offset_bytes)
+    }
+
+    fn write_durably(&self, bytes: &[u8], offset: u64) -> Result<(), Failed> {
+        self.write_at(bytes, offset)?;
+        self.sync()
     }
 
     /// Records the position of internal meta-data in the minor's last-known file, if it has changed.
     fn record_last_known(&self, block: &SuperBlock) {
         let Some(minor) = self.minor else { return };
         if self.placement != Placement::Internal {
-            return LastKnown::remove(minor);
+            return last_known::remove(minor);
         }
         let (bytes, device_uuid) = (self.bytes, block.device_uuid);
-        let now = LastKnown { bytes, path: Some(self.path.clone()), device_uuid };
-        if LastKnown::load(minor).is_none_or(|known| known != now) {
-            now.save(minor);
+        let now = LastKnown { bytes, path: Some(self.path.display().to_string()), device_uuid };
+        if last_known::load(minor).is_none_or(|known| known != now) {
+            last_known::save(minor, &now);
         }
     }
 

@@ -112,6 +112,7 @@ impl Attacher<'_> {
         let mut activity_log = ActivityLog::new(slots, found.next_transaction);
         let mut superblock = found.superblock;
         superblock.magic = Magic::V84_UNCLEAN;
+        superblock.extension.is_erased_on_move = true;
         superblock.al_extents = u32::from(slots);
         superblock.flags = superblock.flags.without(MetaFlags::AL_CLEAN).without(MetaFlags::FULL_SYNC);
         let ring = found.layout.al_size().blocks() as u32;

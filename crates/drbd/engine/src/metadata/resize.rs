@@ -1,18 +1,19 @@
 //! Online resize, caused by the `resize` command or by a new size from the peer.
 //!
 //! While the metadata is rewritten, the superblock marks everything as out of sync. The old metadata is not
-//! valid for the new size or location, so a crash in between costs a full resync but no data.
+//! valid for the new size or location, so a crash in between costs a full resync but no data. The old superblock is
+//! erased as soon as the new one is durable, because it would be taken for the current one after another growth.
 //!
 //! Upstream: `drbd_adm_resize`, `drbd_determine_dev_size` (drbd_nl.c).
 
 use drbd_api::admin::{Refusal, ResizeParams};
 use drbd_api::code;
-use drbd_format::meta::{AlSize, Layout, MetaFlags};
+use drbd_format::meta::{AlSize, Layout, MetaFlags, SUPER_BLOCK_BYTES};
 use drbd_format::names::{ConnectionState as C, Role};
 
 use crate::admin::refusal::refused;
 use crate::device::Device;
-use crate::event::{CommandId, IoFault, Level, MetaBlock, MetaStep, Tag};
+use crate::event::{Action, CommandId, IoFault, Level, MetaBlock, MetaStep, Tag};
 use crate::jobs::Resizer;
 use crate::metadata::resize_state::{ResizeCause, ResizePlan, Resizing, flags};
 use crate::metadata::sizes::new_size;
@@ -60,8 +61,10 @@ impl Device {
         } else {
             disk.bitmap.resized_clean(plan.size)
         };
-        let moved = disk.layout != plan.layout;
-        disk.layout = plan.layout;
+        let former = std::mem::replace(&mut disk.layout, plan.layout);
+        // A crash may leave the old superblock beside the new one, so it must not claim to be the only one.
+        let mut leaving = disk.superblock.clone();
+        leaving.extension.is_erased_on_move = false;
         let block = &mut disk.superblock;
         block.la_size_sectors = plan.size;
         block.md_size_sectors = plan.layout.md_size_sectors;
@@ -81,11 +84,23 @@ impl Device {
         let pages = disk.take_dirty_pages();
         self.counters.bm_writes += pages.len() as u64;
         disk.mark_dirty();
+        // The old position is beyond the end of a disk that has shrunk.
+        let erases = former.md_offset_bytes < plan.layout.md_offset_bytes;
         let mut steps = vec![MetaStep::Flush];
-        steps.extend(moved.then_some(MetaStep::Move(plan.layout)));
+        if erases {
+            steps.extend([MetaStep::Write(vec![MetaBlock::SuperBlock(leaving)]), MetaStep::Flush]);
+        }
+        if former != plan.layout {
+            steps.push(MetaStep::Move(plan.layout));
+        }
+        steps.extend([MetaStep::Write(vec![MetaBlock::SuperBlock(interim_superblock)]), MetaStep::Flush]);
+        if erases {
+            // This precedes the log and the bitmap, whose new positions may include the old superblock's.
+            steps.push(MetaStep::Write(vec![MetaBlock::ErasedSuperBlock {
+                offset_bytes: former.md_offset_bytes,
+            }]));
+        }
         steps.extend([
-            MetaStep::Write(vec![MetaBlock::SuperBlock(interim_superblock)]),
-            MetaStep::Flush,
             MetaStep::Write(ring),
             MetaStep::Write(pages),
             MetaStep::Flush,
@@ -175,7 +190,11 @@ impl Resizer<'_> {
     pub(super) fn begin_resize(&mut self, volume: u16, plan: ResizePlan, cause: ResizeCause) {
         let device = &mut self.devices[volume];
         let before = device.size_sectors();
-        device.resize.begin(Resizing { plan, cause, before });
+        let moves = device
+            .disk
+            .as_ref()
+            .is_some_and(|disk| disk.layout.md_offset_bytes != plan.layout.md_offset_bytes);
+        device.resize.begin(Resizing { plan, cause, before, moves });
         self.resize_if_drained(volume);
     }
 
@@ -210,8 +229,19 @@ impl Resizer<'_> {
 
     fn finish_resize(&mut self, volume: u16, is_written: bool) {
         let device = &mut self.devices[volume];
-        let Some(Resizing { plan, cause, before }) = device.resize.finish() else { return };
+        let Some(Resizing { plan, cause, before, moves }) = device.resize.finish() else { return };
         let is_written = is_written && device.disk.is_some();
+        if is_written
+            && moves
+            && let Some(disk) = &device.disk
+        {
+            self.ctx.out.push(Action::MetadataMoved {
+                volume,
+                minor: device.minor(),
+                disk_bytes: plan.layout.md_offset_bytes + SUPER_BLOCK_BYTES as u64,
+                device_uuid: disk.superblock.device_uuid,
+            });
+        }
         if is_written && before != plan.size {
             self.report_size(volume);
         }

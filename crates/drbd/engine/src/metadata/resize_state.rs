@@ -49,6 +49,8 @@ pub struct Resizing {
     pub cause: ResizeCause,
     /// The device size in sectors before the resize.
     pub before: u64,
+    /// The superblock changes its position.
+    pub moves: bool,
 }
 
 /// The progress of resizing one device.

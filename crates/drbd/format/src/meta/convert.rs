@@ -7,8 +7,8 @@ use zerocopy::big_endian::{I32, U32, U64};
 use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
 use super::{
-    BYTES_PER_BIT, DEFAULT_AL_STRIPE_SIZE_4K, DEFAULT_AL_STRIPES, Magic, MetaFlags, SUPER_BLOCK_BYTES,
-    SuperBlock,
+    BYTES_PER_BIT, DEFAULT_AL_STRIPE_SIZE_4K, DEFAULT_AL_STRIPES, Extension, Magic, MetaFlags,
+    SUPER_BLOCK_BYTES, SuperBlock,
 };
 
 #[derive(FromBytes, Immutable, KnownLayout, Unaligned)]
@@ -114,6 +114,7 @@ impl ConvertedSuperBlock {
             peer_max_bio_bytes: 0,
             al_stripes: DEFAULT_AL_STRIPES,
             al_stripe_size_4k: DEFAULT_AL_STRIPE_SIZE_4K,
+            extension: Extension::default(),
         };
         Some(Self { version: "v07", block })
     }
@@ -144,6 +145,7 @@ impl ConvertedSuperBlock {
             peer_max_bio_bytes: disk.la_peer_max_bio_size.get(),
             al_stripes: disk.al_stripes.get(),
             al_stripe_size_4k: disk.al_stripe_size_4k.get(),
+            extension: Extension::default(),
         };
         Some(Self { version: "v09", block })
     }

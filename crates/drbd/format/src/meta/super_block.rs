@@ -3,6 +3,7 @@
 use zerocopy::big_endian::{I32, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::extension::{Extension, OnDiskExtension};
 use super::{
     AlSize, BYTES_PER_BIT, DEFAULT_AL_STRIPE_SIZE_4K, DEFAULT_AL_STRIPES, Layout, SECTORS_4K,
     UUID_JUST_CREATED,
@@ -31,7 +32,8 @@ struct OnDisk {
     la_peer_max_bio_size: U32,
     al_stripes: U32,
     al_stripe_size_4k: U32,
-    reserved_u8: [u8; 4000],
+    extension: OnDiskExtension,
+    reserved_u8: [u8; 3584],
 }
 const _: () = assert!(size_of::<OnDisk>() == SUPER_BLOCK_BYTES);
 
@@ -126,6 +128,7 @@ pub struct SuperBlock {
     pub al_stripes: u32,
     /// The number of 4 KiB blocks in each activity log stripe.
     pub al_stripe_size_4k: u32,
+    pub extension: Extension,
 }
 
 impl SuperBlock {
@@ -145,6 +148,7 @@ impl SuperBlock {
             peer_max_bio_bytes: 0,
             al_stripes: layout.al_stripes,
             al_stripe_size_4k: layout.al_stripe_size_4k,
+            extension: Extension::default(),
         }
     }
 
@@ -174,13 +178,14 @@ impl SuperBlock {
             la_peer_max_bio_size: self.peer_max_bio_bytes.into(),
             al_stripes: self.al_stripes.into(),
             al_stripe_size_4k: self.al_stripe_size_4k.into(),
-            reserved_u8: [0; 4000],
+            extension: self.extension.encode(),
+            reserved_u8: [0; 3584],
         };
         zerocopy::transmute!(on_disk)
     }
 
     /// Decodes a superblock, and validates everything that does not depend on the disk size. Like upstream,
-    /// it ignores the reserved bytes, which the next `encode` zeroes.
+    /// it ignores the reserved bytes after the [`Extension`], which the next `encode` zeroes.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let Ok((disk, _)) = OnDisk::ref_from_prefix(bytes) else {
             return Err(wrong("length", bytes.len(), "4096 bytes"));
@@ -215,6 +220,7 @@ impl SuperBlock {
             peer_max_bio_bytes: disk.la_peer_max_bio_size.get(),
             al_stripes,
             al_stripe_size_4k,
+            extension: Extension::decode(&disk.extension, disk.la_size_sect.get())?,
         };
         block.check()?;
         Ok(block)

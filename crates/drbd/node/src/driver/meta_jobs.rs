@@ -128,6 +128,7 @@ impl<P: Ports> Driver<P> {
 fn take_write(layout: &Layout, blocks: &mut VecDeque<MetaBlock>) -> Option<(u64, Buffer)> {
     Some(match blocks.pop_front()? {
         MetaBlock::SuperBlock(superblock) => (layout.md_offset_bytes, Buffer::copy_of(&superblock.encode())),
+        MetaBlock::ErasedSuperBlock { offset_bytes } => (offset_bytes, Buffer::copy_of(&[0; BLOCK_BYTES])),
         MetaBlock::ActivityLog(transaction) => {
             let block = ring_block(transaction.number, layout.al_stripes, layout.al_stripe_size_4k);
             (layout.al_offset_bytes + block * BLOCK_BYTES as u64, Buffer::copy_of(&transaction.encode()))

@@ -9,7 +9,7 @@ use drbd_engine::Instant;
 use drbd_engine::event::{CommandId, IoRequestId, Level, RequestError, SocketId, SocketOptions, Tag};
 use drbd_engine::handlers::HandlerCall;
 use drbd_engine::resync_after::ResyncActivity;
-use drbd_format::meta::DiskSizes;
+use drbd_format::meta::{DiskSizes, LastKnown};
 use units::SectorRange;
 
 use super::BitmapPackets;
@@ -129,6 +129,8 @@ pub trait Ports {
     fn complete(&mut self, volume: u16, request: IoRequestId, outcome: Result<Option<Chunk>, RequestError>);
     /// Reports the new size of a volume's DRBD device.
     fn resized(&mut self, volume: u16, sectors: u64);
+    /// Reports the new position of a volume's internal meta-data. The caller does not know the disk's path.
+    fn metadata_moved(&mut self, _volume: u16, _minor: u32, _position: LastKnown) {}
     /// Returns the result of an administrative command: warnings, or a refusal.
     fn complete_command(&mut self, ticket: CommandId, outcome: Result<Vec<String>, Refusal>);
     /// Reports a minor's new resync state, which may pause or resume other minors through `resync-after`.

@@ -8,15 +8,15 @@ use drbd_engine::Instant;
 use drbd_engine::event::{CommandId, IoFault, IoRequestId, Level, RequestError, SocketId, SocketOptions};
 use drbd_engine::handlers::{Handler, HandlerCall, Subject};
 use drbd_engine::resync_after::ResyncActivity;
-use drbd_format::meta::DiskSizes;
+use drbd_format::meta::{DiskSizes, LastKnown};
 use front::Fault;
 use units::SectorRange;
 
 use super::commands::{Outcome, apply_size};
 use super::{ConnectAttempt, RequestOrigin, SystemPorts, key};
 use crate::driver::{Area, BitmapPackets, Chunk, DiskOp, DiskToken, Ports};
-use crate::peer_socket;
 use crate::reactor::{Disk, Interest};
+use crate::{last_known, peer_socket};
 
 impl Ports for SystemPorts {
     fn now(&self) -> Instant {
@@ -137,6 +137,12 @@ impl Ports for SystemPorts {
         let spawned = std::thread::Builder::new().name("size".to_owned()).spawn(move || apply_size(&resizer));
         if let Err(error) = spawned {
             tracing::error!(%error, "cannot resize the block device; it keeps its old size until the next promotion");
+        }
+    }
+
+    fn metadata_moved(&mut self, volume: u16, minor: u32, position: LastKnown) {
+        if let Some(files) = self.disks.get(&volume) {
+            last_known::record(minor, &*files.data, position);
         }
     }
 

@@ -9,7 +9,7 @@ use drbd_format::meta::MetaFlags;
 use drbd_format::names::DiskState;
 
 use super::{Call, EXIT_OTHER, events, events2, show};
-use crate::meta_disk::{LastKnown, generations};
+use crate::meta_disk::{generations, last_known};
 use crate::refusal::{self, INVALID_REQUEST, MINOR_INVALID, RESOURCE_NOT_KNOWN};
 use crate::session::{Session, SessionError, minor_command};
 use crate::status_text::{self, Style};
@@ -130,7 +130,7 @@ fn device(session: &mut Session, word: &str) -> Result<Option<(ResourceStatus, D
 fn check_resize(session: &mut Session, word: &str) -> Result<u8, SessionError> {
     let Some(minor) = minor_of(word) else { return Ok(no_minor(word)) };
     if let Some(disk) = session.configured_disk(minor)? {
-        LastKnown::record_attached(minor, &disk.disk, disk.meta_index.into());
+        last_known::record_attached(minor, &disk.disk, disk.meta_index.into());
     }
     Ok(0)
 }

@@ -3,8 +3,9 @@
 use drbd_format::activity_log::{EXTENT_SECTORS, replay};
 use drbd_format::meta::{Layout, Magic, MetaFlags, SuperBlock};
 
-use super::check_resize::{at_last_known, move_to_the_end};
+use super::check_resize::move_to_the_end;
 use super::create::write_activity_log;
+use super::locate::{Search, displaced};
 use super::{Failed, MetaDisk, size_text};
 
 /// Number of bitmap bytes that cover one activity log extent.
@@ -16,17 +17,17 @@ const EXTENT_BITMAP_BYTES: u64 = EXTENT_SECTORS / 8 / 8;
 /// # Errors
 /// If there is no valid meta-data, or the log is more damaged than a crash can explain.
 pub fn apply_al(disk: &MetaDisk) -> Result<(), Failed> {
-    if disk.existing().is_none()
-        && let Some((block, old)) = at_last_known(disk, false)
-    {
-        move_to_the_end(disk, block, &old)?;
+    if let Some(found) = displaced(disk, Search::IfGrown, false)? {
+        move_to_the_end(disk, found)?;
     }
     let (mut block, layout) = disk.require_valid()?;
+    disk.record_last_known(&block);
     if !block.needs_apply_al() {
         return Ok(());
     }
-    // A node that was not Primary has acknowledged no write to an application that the peer might lack.
-    if block.flags.has(MetaFlags::PRIMARY_IND) {
+    // A node that was not Primary has acknowledged no write to an application that the peer might lack. A full resync
+    // needs no log, and a move that was interrupted has written none.
+    if block.flags.has(MetaFlags::PRIMARY_IND) && !block.flags.has(MetaFlags::FULL_SYNC) {
         apply(disk, &layout, &block)?;
     }
     // Write the bitmap, then the log, then the clean flag. After a crash in between, the work is simply

@@ -1,63 +1,68 @@
 //! `check-resize`: moves internal meta-data to the new end of a disk that grew while it was detached.
 
-use drbd_format::meta::{DiskSizes, Layout, Placement, SUPER_BLOCK_BYTES, SuperBlock};
+use drbd_format::meta::{DiskSizes, Layout, Magic, MetaFlags, Placement, SUPER_BLOCK_BYTES, SuperBlock};
 
-use super::last_known::LastKnown;
+use super::locate::{Found, Search, displaced};
 use super::{Failed, MetaDisk};
 
 /// The bitmap is copied in chunks of this size.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// Ensures that the meta-data is at its expected position, moving it from its last known position if
-/// necessary.
+/// Ensures that the meta-data is at its expected position, moving it from its former position if necessary.
 ///
 /// # Errors
-/// If it is at neither position, or on an I/O error.
+/// If it is not found, or on an I/O error.
 pub fn check_resize(disk: &MetaDisk, force: bool) -> Result<(), Failed> {
+    if let Some(found) = displaced(disk, Search::Always, force)? {
+        return move_to_the_end(disk, found);
+    }
     if let Some((block, _)) = disk.existing() {
         disk.record_last_known(&block);
         return Ok(());
     }
-    if disk.placement != Placement::Internal {
-        eprintln!("Operation only supported for >= v8 internal meta data");
-        return Err(Failed { status: 1 });
-    }
-    let Some((block, old)) = at_last_known(disk, force) else {
+    if disk.placement == Placement::Internal {
         eprintln!("no suitable meta data found :(");
-        return Err(Failed { status: 1 });
-    };
-    move_to_the_end(disk, block, &old)
+    } else {
+        eprintln!("Operation only supported for >= v8 internal meta data");
+    }
+    Err(Failed { status: 1 })
 }
 
-/// Looks for valid meta-data at the position that it had when the disk had its last known size.
-pub fn at_last_known(disk: &MetaDisk, force: bool) -> Option<(SuperBlock, Layout)> {
-    let known = disk.minor.and_then(LastKnown::load)?;
-    if disk.placement != Placement::Internal || known.bytes >= disk.bytes {
-        return None;
-    }
-    let (block, layout) = disk.read_at_sizes(DiskSizes::of_one(known.bytes)).ok()?;
-    if known.device_uuid != 0 && known.device_uuid != block.device_uuid {
-        eprintln!(
-            "Last known and found uuid differ!?\n{:016X} != {:016X}",
-            known.device_uuid, block.device_uuid
-        );
-        eprintln!(
-            "{}",
-            if force { "You --force'ed me to ignore that." } else { "You may --force me to ignore that." }
-        );
-        return force.then_some((block, layout));
-    }
-    Some((block, layout))
-}
-
-/// Moves internal meta-data from the layout `old` to the end of the grown disk.
-pub fn move_to_the_end(disk: &MetaDisk, mut block: SuperBlock, old: &Layout) -> Result<(), Failed> {
+/// Moves internal meta-data to the end of the grown disk, and erases the old superblock.
+///
+/// A crash leaves valid meta-data at one of the two positions. If they overlap, it may ask for a full resync.
+pub(super) fn move_to_the_end(
+    disk: &MetaDisk,
+    Found { mut block, layout: old }: Found,
+) -> Result<(), Failed> {
     let new =
         Layout::of(Placement::Internal, DiskSizes::of_one(disk.bytes), old.al_size()).map_err(|small| {
             eprintln!("{}: {small}", disk.path.display());
             Failed { status: 10 }
         })?;
     eprintln!("Moving the internal meta data to its proper location");
+    block.md_size_sectors = new.md_size_sectors;
+    block.al_offset_sectors = new.al_offset_sectors();
+    block.bm_offset_sectors = new.bm_offset_sectors();
+    let overlaps = new.bm_offset_bytes < old.md_offset_bytes + SUPER_BLOCK_BYTES as u64;
+    if overlaps {
+        // The copy destroys the old bitmap and log as it goes, so meanwhile the superblock depends on neither.
+        let flags = block.flags.with(MetaFlags::FULL_SYNC).with(MetaFlags::AL_CLEAN);
+        let interim = SuperBlock { flags, magic: Magic::V08, ..block.clone() };
+        disk.write_durably(&interim.encode(), new.md_offset_bytes)?;
+        disk.erase_super_block(&old)?;
+    }
+    copy_log_and_bitmap(disk, &old, &new)?;
+    disk.write_durably(&block.encode(), new.md_offset_bytes)?;
+    if !overlaps {
+        disk.erase_super_block(&old)?;
+    }
+    disk.record_last_known(&block);
+    println!("Internal drbd meta data successfully moved.");
+    Ok(())
+}
+
+fn copy_log_and_bitmap(disk: &MetaDisk, old: &Layout, new: &Layout) -> Result<(), Failed> {
     let mut log = vec![0; old.al_bytes as usize];
     disk.read_at(&mut log, old.al_offset_bytes)?;
     disk.write_at(&log, new.al_offset_bytes)?;
@@ -70,16 +75,5 @@ pub fn move_to_the_end(disk: &MetaDisk, mut block: SuperBlock, old: &Layout) -> 
         disk.read_at(&mut bytes, old.bm_offset_bytes + left)?;
         disk.write_at(&bytes, new.bm_offset_bytes + left)?;
     }
-    disk.sync()?;
-    block.md_size_sectors = new.md_size_sectors;
-    block.al_offset_sectors = new.al_offset_sectors();
-    block.bm_offset_sectors = new.bm_offset_sectors();
-    disk.write_super_block(&block, &new)?;
-    println!("Internal drbd meta data successfully moved.");
-    if old.md_offset_bytes + SUPER_BLOCK_BYTES as u64 <= new.bm_offset_bytes {
-        // Erase the old superblock, which would be found again if the disk shrank.
-        disk.write_at(&[0; SUPER_BLOCK_BYTES], old.md_offset_bytes)?;
-        disk.sync()?;
-    }
-    Ok(())
+    disk.sync()
 }

@@ -3,8 +3,9 @@
 use drbd_format::activity_log::Transaction;
 use drbd_format::meta::{AlSize, DiskSizes, Layout, Placement, SuperBlock, TooSmall};
 
-use super::check_resize::{at_last_known, move_to_the_end};
+use super::check_resize::move_to_the_end;
 use super::conversion::{self, ForeignMetaData};
+use super::locate::{Search, at_last_known, displaced};
 use super::{
     Failed, MetaDisk, bitmap_bytes, existing_data, is_confirmed, name_unreplicated_changes, size_text,
 };
@@ -57,15 +58,21 @@ fn create(disk: &MetaDisk, wanted: NewMetaData) -> Result<(), Failed> {
             name_unreplicated_changes(disk, block);
             ask_to_overwrite(disk, former, force)?;
         }
+        None if force => {}
         None => {
-            if let Some((block, old)) = at_last_known(disk, force)
-                && !force
-                && is_confirmed("Move internal meta data from last-known position?\n", force)
+            if let Some(found) = displaced(disk, Search::IfGrown, false)?
+                && is_confirmed("Move internal meta data from last-known position?\n", false)
             {
                 existing_data::check(disk, &layout, force)?;
-                return move_to_the_end(disk, block, &old);
+                return move_to_the_end(disk, found);
             }
         }
+    }
+    let replaced = at_last_known(disk);
+    if former.is_none()
+        && let Some(replaced) = &replaced
+    {
+        name_unreplicated_changes(disk, &replaced.block);
     }
     let foreign = if former.is_none() { conversion::find(disk) } else { None };
     if let Some(foreign) = &foreign
@@ -80,6 +87,9 @@ fn create(disk: &MetaDisk, wanted: NewMetaData) -> Result<(), Failed> {
     };
     if era2013 {
         println!("Writing meta data...");
+    }
+    if let Some(replaced) = &replaced {
+        disk.erase_super_block(&replaced.layout)?;
     }
     println!("initializing activity log");
     write_activity_log(disk, &layout)?;

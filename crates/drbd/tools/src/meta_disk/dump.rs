@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use drbd_format::meta::{Layout, MetaFlags, SuperBlock};
 use jiff::Timestamp;
 
-use super::check_resize::at_last_known;
-use super::{Failed, LastKnown, MetaDisk, bitmap_bytes};
+use super::locate::{Search, displaced};
+use super::{Failed, MetaDisk, bitmap_bytes, last_known};
 
 /// Number of 64-bit words per line of the bitmap dump.
 const WORDS_PER_LINE: usize = 4;
@@ -26,7 +26,7 @@ pub fn dump_md(
     command: &str,
     force: bool,
 ) -> Result<(), Failed> {
-    let moved = if disk.existing().is_none() { at_last_known(disk, force) } else { None };
+    let moved = displaced(disk, Search::IfGrown, force)?.map(|found| (found.block, found.layout));
     let is_moved = moved.is_some();
     let (block, layout) = moved.map_or_else(|| disk.require_valid(), Ok)?;
     if block.needs_apply_al() {
@@ -81,9 +81,9 @@ fn write_head(out: &mut impl Write, block: &SuperBlock) -> io::Result<()> {
 /// Notes in the dump that the disk has grown and the meta-data was read from its old position. Like upstream,
 /// prints 0 for the expected log and bitmap offsets.
 fn write_former_place(out: &mut impl Write, disk: &MetaDisk) -> io::Result<()> {
-    let known = disk.minor.and_then(LastKnown::load);
+    let known = disk.minor.and_then(last_known::load);
     let (bytes, path) = known.map_or((0, None), |known| (known.bytes, known.path));
-    let path = path.map_or_else(|| "-?-".to_owned(), |path| path.display().to_string());
+    let path = path.unwrap_or_else(|| "-?-".to_owned());
     let expected = disk.placement.super_block_offset_bytes(disk.bytes).unwrap_or(0);
     write!(
         out,

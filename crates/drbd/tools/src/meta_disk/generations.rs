@@ -1,6 +1,6 @@
 //! Generation identifiers and flags: `get-gi`, `show-gi`, `set-gi`, `outdate`, `invalidate`, `wipe-md`.
 
-use drbd_format::meta::{Layout, Magic, MetaFlags, SUPER_BLOCK_BYTES, SuperBlock};
+use drbd_format::meta::{Layout, Magic, MetaFlags, SuperBlock};
 
 use super::{Failed, MetaDisk, is_confirmed, size_text};
 
@@ -185,11 +185,10 @@ pub fn wipe_md(disk: &MetaDisk, force: bool) -> Result<(), Failed> {
         return Err(Failed { status: 1 });
     }
     println!("Wiping meta data...");
-    disk.write_at(&[0; SUPER_BLOCK_BYTES], layout.md_offset_bytes)?;
-    disk.sync()?;
+    disk.erase_super_block(&layout)?;
     println!("DRBD meta data block successfully wiped out.");
     if let Some(minor) = disk.minor {
-        super::last_known::LastKnown::remove(minor);
+        super::last_known::remove(minor);
     }
     Ok(())
 }

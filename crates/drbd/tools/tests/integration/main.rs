@@ -3,6 +3,7 @@
 mod conf_errors;
 mod dump;
 mod meta;
+mod meta_copies;
 mod meta_moves;
 mod programs;
 mod rate;

@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use drbd_format::meta::{AlSize, Placement};
-use drbd_tools::meta_disk::last_known::LastKnown;
+use drbd_format::meta::{AlSize, LastKnown, Placement};
+use drbd_tools::meta_disk::last_known;
 use drbd_tools::meta_disk::{MetaDisk, apply_al, check_resize, create_md, dump_md, restore_md, verify_dump};
 
 /// The minor number under which this test runs Lockstep's meta-data commands. Nothing else uses it.
@@ -134,23 +134,23 @@ fn meta_data_follow_the_end_of_a_disk_that_has_grown() {
     let directory = tempfile::tempdir().unwrap();
     let path = captured(directory.path(), "ours", "md-03d-drbd0-applied");
     let disk = || open(&path).with_minor(Some(OURS));
-    LastKnown::remove(OURS);
+    last_known::remove(OURS);
     // Finding the meta-data at its expected position records the disk's size.
     check_resize(&disk(), false).unwrap();
-    let known = LastKnown::load(OURS).unwrap();
+    let known = last_known::load(OURS).unwrap();
     assert_eq!(known.bytes, DISK_BYTES);
     File::options().write(true).open(&path).unwrap().set_len(GROWN_BYTES).unwrap();
     let theirs = directory.path().join("theirs");
     std::fs::copy(&path, &theirs).unwrap();
-    LastKnown { path: None, ..known }.save(THEIRS);
+    last_known::save(THEIRS, &LastKnown { path: None, ..known });
     let mut text = Vec::new();
     dump_md(&mut text, &disk(), "drbd0", "drbdmeta", false).unwrap();
     assert!(String::from_utf8(text).unwrap().contains("### Device seems to have been resized!\n"));
     check_resize(&disk(), false).unwrap();
-    assert_eq!(LastKnown::load(OURS).unwrap().bytes, GROWN_BYTES);
+    assert_eq!(last_known::load(OURS).unwrap().bytes, GROWN_BYTES);
     let output = drbdmeta(&theirs, &THEIRS.to_string(), &["check-resize"]);
     for minor in [OURS, THEIRS] {
-        LastKnown::remove(minor);
+        last_known::remove(minor);
     }
     let Some(output) = output.filter(|output| output.status.success()) else {
         return println!(
@@ -164,9 +164,9 @@ fn meta_data_follow_the_end_of_a_disk_that_has_grown() {
     assert_eq!(check_resize(&disk(), false).unwrap_err().status, 1);
     assert_eq!(apply_al(&disk()).unwrap_err().status, 1);
     // `up` starts with `apply-al`, which must move the meta-data too.
-    LastKnown { bytes: GROWN_BYTES, path: None, device_uuid: 0 }.save(OURS);
+    last_known::save(OURS, &LastKnown { bytes: GROWN_BYTES, path: None, device_uuid: 0 });
     let moved = apply_al(&disk());
-    LastKnown::remove(OURS);
+    last_known::remove(OURS);
     moved.unwrap();
     dumped(&path);
 }

@@ -71,7 +71,7 @@ impl Durable {
         match block {
             MetaBlock::ActivityLog(transaction) => self.slots.extend(transaction.updates),
             MetaBlock::BitmapPage { page, bits } => drop(self.pages.insert(page, bits.bytes())),
-            MetaBlock::SuperBlock(_) => {}
+            MetaBlock::SuperBlock(_) | MetaBlock::ErasedSuperBlock { .. } => {}
         }
     }
 

@@ -74,6 +74,8 @@ pub struct Pair {
     pub is_reliable: bool,
     /// Every device size that the test's two engines have reported, with the index of the node.
     pub resized: Vec<(usize, u64)>,
+    /// Every move of metadata: the index of the node, and the size of its disk.
+    pub moved: Vec<(usize, u64)>,
     pub replies: BTreeMap<CommandId, Result<Vec<String>, Refusal>>,
     /// Every metadata job that the test's two engines have issued, with the index of the node.
     pub written: Vec<(usize, Vec<MetaStep>)>,
@@ -127,6 +129,7 @@ impl Pair {
             log: Vec::new(),
             is_reliable: false,
             resized: Vec::new(),
+            moved: Vec::new(),
             replies: BTreeMap::new(),
             written: Vec::new(),
             completed: Vec::new(),
@@ -307,6 +310,7 @@ impl Pair {
                 }
                 Action::Complete { request, outcome, .. } => self.completed.push((request, outcome.is_ok())),
                 Action::Resized { sectors, .. } => self.resized.push((n, sectors)),
+                Action::MetadataMoved { disk_bytes, .. } => self.moved.push((n, disk_bytes)),
                 Action::Reply { ticket, outcome } => {
                     self.replies.insert(ticket, outcome);
                 }

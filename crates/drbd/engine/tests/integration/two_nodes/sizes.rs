@@ -101,6 +101,11 @@ fn moving_metadata_is_marked_for_a_full_sync() {
         MetaStep::Flush => "flush",
         MetaStep::Move(_) => "move",
         MetaStep::Write(blocks) => match &blocks[0] {
+            MetaBlock::SuperBlock(block) if !block.extension.is_erased_on_move => "leaving",
+            MetaBlock::ErasedSuperBlock { offset_bytes } => {
+                assert_eq!(*offset_bytes, SMALL - 4096);
+                "erase"
+            }
             MetaBlock::SuperBlock(block) if block.flags.has(MetaFlags::FULL_SYNC) => "uncertain",
             MetaBlock::SuperBlock(block) => {
                 // The device grows only when the peer has reported a larger disk too.
@@ -113,8 +118,10 @@ fn moving_metadata_is_marked_for_a_full_sync() {
         },
     });
     let order: Vec<&str> = blocks.collect();
-    let expected = ["flush", "move", "uncertain", "flush", "log", "bitmap", "flush", "certain", "flush"];
-    assert_eq!(order, expected);
+    let expected = "flush leaving flush move uncertain flush erase log bitmap flush certain flush";
+    assert_eq!(order.join(" "), expected);
+    pair.until_holds(|pair| pair.moved.len() == 2);
+    assert_eq!(pair.moved, [(0, LARGE), (1, LARGE)], "both nodes record the new position");
 }
 
 #[test]

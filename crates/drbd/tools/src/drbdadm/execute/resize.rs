@@ -6,7 +6,7 @@ use drbd_conf::effective;
 use super::Executor;
 use crate::drbdadm::setup_option::SetupOption;
 use crate::drbdadm::step::{Step, VolumeRef};
-use crate::meta_disk::last_known::LastKnown;
+use crate::meta_disk::last_known;
 use crate::session::SessionError;
 
 impl Executor<'_> {
@@ -24,7 +24,7 @@ impl Executor<'_> {
         if status == 0 {
             // Record the disk's size, so that the meta-data can be found if the disk later grows while
             // detached.
-            LastKnown::record_attached(of.minor(), of.disk().as_ref(), of.placement());
+            last_known::record_attached(of.minor(), of.disk().as_ref(), of.placement());
         }
         Ok(status)
     }
