@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use drbd_format::names::{ConnectionState, DiskState, Role};
 use serde::{Deserialize, Serialize};
+use units::SectorRange;
 
 use crate::admin::ReplicationProtocol;
 
@@ -62,6 +63,12 @@ pub struct DeviceStatus {
     /// again. Set by the daemon.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_recovering: bool,
+    /// The sectors that the local disk cannot read, or lacks because its sync source could not read them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreadable: Vec<SectorRange>,
+    /// The resync has copied everything but unreadable sectors.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_unreadable: bool,
 }
 
 /// The reasons why I/O or a resync is suspended, as /proc/drbd shows them.

@@ -313,9 +313,9 @@ coordinators! {
         passes suspension, handlers, role_changes, fencing;
         calls activity_log_writer: ActivityLogWriter, detacher: Detacher, disk_failures: DiskFailures,
             epoch_flusher: EpochFlusher, fencer: Fencer, flusher: Flusher, handler_runner: HandlerRunner,
-            locks: Locks, peer_reader: PeerReader, peer_writer: PeerWriter, reader: Reader, resizer: Resizer,
-            resync_starter: ResyncStarter, state_requests: StateRequests, volume_jobs: VolumeJobs,
-            writer: Writer;
+            locks: Locks, metadata_writer: MetadataWriter, peer_reader: PeerReader, peer_writer: PeerWriter,
+            reader: Reader, resizer: Resizer, resync_starter: ResyncStarter, state_requests: StateRequests,
+            volume_jobs: VolumeJobs, writer: Writer;
     }
 
     /// Applies `on-io-error` and `disk-timeout`, and drops disks.

@@ -6,6 +6,7 @@ pub mod disk;
 pub mod exposed;
 pub mod generations;
 mod log_writer;
+pub(crate) mod lost_sectors;
 pub mod md_sync;
 pub mod peer_disk;
 mod resize;

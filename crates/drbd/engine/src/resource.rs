@@ -174,6 +174,8 @@ impl Resource {
             self.volume_jobs().verify(volume, |verify| verify.finish_if_done());
             self.congestion().catch_up_if_due(volume);
             self.disk_failures().check_disk_timeout(volume);
+            self.disk_failures().probe_if_due(volume);
+            self.devices[volume].report_resync_activity(&mut self.ctx);
         }
         self.flusher().close_idle_epoch();
         self.epoch_flusher().acknowledge_epochs();

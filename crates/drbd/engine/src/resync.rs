@@ -8,6 +8,7 @@ mod csums;
 pub mod ending;
 pub mod load;
 pub mod progress;
+mod retries;
 pub mod run;
 pub mod savings;
 pub mod session;

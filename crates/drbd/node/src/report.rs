@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use drbd_api::status::{DeviceStatus, ResourceStatus};
+use drbd_format::meta::UUID_JUST_CREATED;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use observe::text::bytes;
 use observe::{Kind, Progress, Subject, condition, metric};
@@ -89,6 +90,7 @@ fn describe(resource: &ResourceStatus, device: &DeviceStatus, is_split: bool) ->
         check_replication(&mut subject, resource, device);
     }
     check_disks(&mut subject, device);
+    check_sectors(&mut subject, device);
     check_suspension(&mut subject, device);
     subject.progress = device.sync.map(|sync| Progress {
         activity: if connection.is_syncing() { "resync" } else { "verify" }.to_owned(),
@@ -126,6 +128,8 @@ fn check_replication(subject: &mut Subject, resource: &ResourceStatus, device: &
             }
             (&condition::MIRROR_OUT_OF_SYNC, "the copies differ".to_owned())
         }
+        // `check_sectors` reports why such a resync does not end.
+        _ if device.awaits_unreadable && !device.unreadable.is_empty() => return,
         state if is_paused(device) => {
             let reason = match state {
                 C::Ahead | C::Behind => "the link is congested",
@@ -149,11 +153,37 @@ fn check_disks(subject: &mut Subject, device: &DeviceStatus) {
     let reason = format!("this node's disk is {disk}, the peer's is {peer_disk}");
     // Every `drbdadm up` and `down` passes through this state, so it must not raise a critical alert.
     let is_unused = disk < D::Inconsistent && role != Role::Primary && !connection.is_connected();
-    if disk.max(peer_disk) < D::UpToDate && !is_unused {
+    // Only a new mirror may be told to force a disk.
+    let has_source = device.uuids[0] & !1 != UUID_JUST_CREATED || peer_disk < D::Inconsistent;
+    if disk == D::Inconsistent && peer_disk < D::UpToDate && has_source {
+        subject.raise(&condition::MIRROR_INCOMPLETE, reason);
+    } else if disk.max(peer_disk) < D::UpToDate && !is_unused {
         subject.raise(&condition::MIRROR_NO_DATA, reason);
     } else if is_unused || is_established(device) && disk.min(peer_disk) < D::UpToDate {
         subject.raise(&condition::MIRROR_DISK_DEGRADED, reason);
     }
+}
+
+fn check_sectors(subject: &mut Subject, device: &DeviceStatus) {
+    const NAMED_MAX: usize = 8;
+    if device.unreadable.is_empty() {
+        return;
+    }
+    let named = device.unreadable.iter().take(NAMED_MAX);
+    let mut sectors =
+        named.map(|range| format!("{}-{}", range.start, range.end() - 1)).collect::<Vec<_>>().join(", ");
+    if device.unreadable.len() > NAMED_MAX {
+        sectors += &format!(" and {} more ranges", device.unreadable.len() - NAMED_MAX);
+    }
+    let reason = if device.disk == D::UpToDate {
+        format!("sectors {sectors} cannot be read on this node")
+    } else {
+        format!(
+            "the peer could not read sectors {sectors}; {} out of sync in all",
+            bytes(device.counters.out_of_sync_kib << 10)
+        )
+    };
+    subject.raise(&condition::MIRROR_UNREADABLE, reason);
 }
 
 fn check_suspension(subject: &mut Subject, device: &DeviceStatus) {

@@ -104,6 +104,15 @@ codes! {
          until its first sync."
         "Connect the node that has the data. For a new mirror, run `drbdadm primary --force {resource}` on \
          one node: it overwrites the other.";
+    MIRROR_INCOMPLETE: Critical "mirror-incomplete"
+        "This disk is the target of a resync that has not ended, and the source's disk is out of reach. The \
+         device cannot be used. Forcing this disk would serve a mixture of old and new data."
+        "Bring back the peer. If it is Diskless, check its disk and run `drbdadm adjust {resource}` there.";
+    MIRROR_UNREADABLE: Critical "mirror-unreadable"
+        "Some sectors cannot be read. Everything else is served and replicated. A resync that needs them \
+         stays open, so its target cannot take over until they are written."
+        "Keep both disks. If the peer is away, connect it first: it may have the data. Otherwise restore the \
+         file that holds these sectors of {device}, as \"An unreadable sector\" in failures-drbd.md describes.";
     MIRROR_SUSPENDED: Critical "mirror-suspended"
         "I/O on the device is held back, so programs that use it hang."
         "Restore quorum or the peer. After `suspend-io`, or if the peer is certainly off: `drbdadm \

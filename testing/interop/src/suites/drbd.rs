@@ -2,6 +2,7 @@
 //! reused for as many scenarios as it survives.
 
 mod after_split_brain;
+mod bad_sectors;
 mod checksums;
 mod completion;
 mod conflicts;
@@ -132,6 +133,7 @@ const SCENARIOS: &[Scenario<Testbed>] = &[
     scenario("kernels-secondary-detaches-by-error", |t| {
         io_errors::detached(t, MIXED, Host::Second, Host::First)
     }),
+    scenario("unreadable-block-to-kernel", bad_sectors::to_the_kernel),
     scenario("we-detach-with-consent", |t| io_errors::detach_needs_consent(t, Implementation::Ours)),
     scenario("kernel-detaches-with-consent", |t| io_errors::detach_needs_consent(t, Implementation::Kernel)),
     scenario("bitmap-rle-from-us", |t| {

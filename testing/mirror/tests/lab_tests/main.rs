@@ -13,6 +13,7 @@ mod handlers;
 mod host_tools;
 mod hung_disk;
 mod large_sectors;
+mod last_copy;
 mod old_kernel;
 mod power_cuts;
 mod refusals;

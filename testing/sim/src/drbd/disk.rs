@@ -4,7 +4,7 @@
 //! later has completed. A power cut keeps a seed-dependent part of the other writes, down to single sectors.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use block::Buffer;
@@ -70,6 +70,8 @@ pub struct Failures {
     pub per_10000: u64,
     /// Makes the simulated disk fail its next operations of one kind: the kind, and how many of them fail.
     pub next: Option<(Kind, u32)>,
+    /// The sectors that cannot be read until they are written.
+    pub bad_sectors: BTreeSet<u64>,
 }
 
 impl Failures {
@@ -184,6 +186,7 @@ impl Disk {
             return Some(Err(IoFault));
         }
         Some(match op {
+            InFlight::Read(offset, buffer) if self.has_bad_sector(offset, buffer.len()) => Err(IoFault),
             InFlight::Read(offset, mut buffer) => {
                 self.visible.read(offset, &mut buffer);
                 Ok(Some(buffer))
@@ -202,6 +205,11 @@ impl Disk {
         })
     }
 
+    fn has_bad_sector(&self, offset: u64, bytes: usize) -> bool {
+        let first = offset / SECTOR as u64;
+        self.failures.bad_sectors.range(first..first + (bytes / SECTOR) as u64).next().is_some()
+    }
+
     /// Applies a random subset of a failed write's sectors.
     fn tear(&mut self, change: &Change, rng: &mut Rng) {
         for index in 0..change.content.len() {
@@ -216,6 +224,8 @@ impl Disk {
     fn complete(&mut self, change: Option<Change>) {
         let Some(mut change) = change else { return };
         change.apply(&mut self.visible);
+        let written = change.first_sector..change.first_sector + change.content.len();
+        self.failures.bad_sectors.retain(|&sector| !written.contains(&(sector as usize)));
         self.completed += 1;
         change.number = self.completed;
         self.unflushed.push(change);

@@ -3,7 +3,7 @@
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::ConnectionState as C;
 
-use crate::drbd::steps::{commands, disks, network, power, split_brain, two_primaries, verify};
+use crate::drbd::steps::{bad_sector, commands, disks, network, power, split_brain, two_primaries, verify};
 use crate::drbd::world::{VOLUME, World};
 
 /// A fault or an administrative action that the DRBD simulation can apply to its pair of nodes.
@@ -44,33 +44,51 @@ const STEPS: [Step; 19] = [
 /// failed check is left in `world.fault`.
 pub fn run(world: &mut World) {
     world.begin();
-    world.handlers_refuse = true;
-    for _ in 0..world.rng.within(2, 9) {
-        let two = world.plan.net.allow_two_primaries && world.rng.chance(40);
-        let step = if two { two_primaries::TWO_PRIMARIES } else { world.rng.pick(&STEPS) };
-        world.note(|| format!("== {}", step.name));
-        world.ensure_primary();
-        world.pause();
-        world.stir();
-        (step.run)(world);
-        if world.handler_rng.chance(20) && !world.plan.net.allow_two_primaries {
-            world.suspend_io();
-        }
-        if world.rng.chance(40) {
-            world.repair();
-        }
-        if world.fault.is_some() {
-            return;
-        }
-    }
-    world.note(|| "== the end".to_owned());
-    world.settle();
-    world.inspect();
+    let steps = world.rng.within(2, 9);
+    run_random_steps(world, steps);
     if world.fault.is_none() && world.can_restart_primaries() && world.rng.chance(30) {
         world.note(|| "== worker restarts under two primaries".to_owned());
         world.restart_primaries();
         world.settle();
         world.inspect();
+    }
+    // This step needs a healthy pair, which few of the random steps leave.
+    if world.fault.is_none() && !world.is_spared && world.rng.chance(25) {
+        run_step(world, bad_sector::BAD_SECTOR);
+        let steps = world.rng.below(3);
+        run_random_steps(world, steps);
+    }
+}
+
+/// Runs `count` random steps, repairs the pair, and runs the final checks.
+fn run_random_steps(world: &mut World, count: u64) {
+    world.handlers_refuse = true;
+    for _ in 0..count {
+        if world.fault.is_some() {
+            return;
+        }
+        let two = world.plan.net.allow_two_primaries && world.rng.chance(40);
+        let step = if two { two_primaries::TWO_PRIMARIES } else { world.rng.pick(&STEPS) };
+        run_step(world, step);
+    }
+    if world.fault.is_none() {
+        world.note(|| "== the end".to_owned());
+        world.settle();
+        world.inspect();
+    }
+}
+
+fn run_step(world: &mut World, step: Step) {
+    world.note(|| format!("== {}", step.name));
+    world.ensure_primary();
+    world.pause();
+    world.stir();
+    (step.run)(world);
+    if world.handler_rng.chance(20) && !world.plan.net.allow_two_primaries {
+        world.suspend_io();
+    }
+    if world.rng.chance(40) {
+        world.repair();
     }
 }
 

@@ -75,6 +75,8 @@ fn parse(text: &str) -> ResourceStatus {
             block_bytes: 512,
             was_degraded: false,
             is_recovering: false,
+            unreadable: Vec::new(),
+            awaits_unreadable: false,
             sync: text.contains("finish:").then(|| parse_progress(text)),
         }],
     }

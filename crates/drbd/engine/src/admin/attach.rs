@@ -135,6 +135,11 @@ impl Attacher<'_> {
         if let Some(disk) = &mut device.disk {
             let current = disk.uuids.current();
             disk.uuids.set_current(current, role);
+            disk.truncate_bad_sectors(size);
+            // A crash may have come between the bitmap and the superblock that record the arrival of a lost sector.
+            for &range in disk.lost.ranges() {
+                disk.bitmap.set_range(range);
+            }
         }
         let minor = device.minor();
         let state = device.state();

@@ -62,6 +62,8 @@ impl Device {
             counters,
             was_degraded: false,
             is_recovering: false,
+            unreadable: self.unreadable_sectors(),
+            awaits_unreadable: self.awaits_unreadable_blocks(),
             sync: self.verify_progress(now).or_else(|| {
                 self.resync.running().map(|resync| {
                     let is_target = self.state().conn == ConnectionState::SyncTarget;

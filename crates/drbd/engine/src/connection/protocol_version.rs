@@ -53,5 +53,9 @@ pub(crate) fn reply_bytes_max(agreed: &Agreed) -> u64 {
 /// The block ID that marks resync requests and their acknowledgements (`ID_SYNCER`).
 pub const ID_SYNCER: u64 = u64::MAX;
 
+/// The `block_id` of a `P_NEG_RS_DREPLY` whose sender stays the sync source, and keeps replicating, until the target
+/// ends the resync. Only then may the target ask again and become UpToDate. Other implementations ignore the field.
+pub(crate) const ID_ASK_AGAIN: u64 = u64::from_be_bytes(*b"LKSTAGIN");
+
 /// The largest request accepted from the peer (`DRBD_MAX_BIO_SIZE`).
 pub(crate) const REQUEST_BYTES_MAX: u64 = 1 << 20;

@@ -4,12 +4,15 @@ use drbd_api::admin::DiskOptions;
 use drbd_format::bitmap::Bitmap;
 use drbd_format::meta::{DiskSizes, Layout, MetaFlags, Placement, SuperBlock};
 use drbd_format::names::DiskState as D;
+use units::SectorRange;
 
 use crate::event::Tag;
 use crate::metadata::activity_log::ActivityLog;
 use crate::metadata::generations::Generations;
+use crate::metadata::lost_sectors::LostSectors;
 use crate::metadata::superblock_sync::SuperblockSync;
 use crate::request::final_flush::FinalFlush;
+use crate::request::unreadable::UnreadableBlocks;
 use crate::step::Step;
 
 /// The number of sectors that one bitmap bit covers.
@@ -40,6 +43,10 @@ pub struct Disk {
     pub bitmap: Bitmap,
     /// The extents that may differ from the peer's after a crash.
     pub activity_log: ActivityLog<Tag>,
+    /// The sectors that the last sync source could not supply.
+    pub lost: LostSectors,
+    /// The blocks that this disk has failed to read since it was attached.
+    pub unreadable: UnreadableBlocks,
     pub(super) placement: Placement,
     pub(super) layout: Layout,
     /// The sizes of the data and metadata devices when they were last measured.
@@ -70,6 +77,8 @@ impl Disk {
     ) -> Self {
         Self {
             uuids: Generations(superblock.uuids),
+            lost: LostSectors::of(&superblock.extension),
+            unreadable: UnreadableBlocks::default(),
             superblock,
             bitmap,
             activity_log,
@@ -122,6 +131,12 @@ impl Disk {
     /// Forgets a crash as Primary. Allowed only once both disks are UpToDate.
     pub fn clear_crashed_primary(&mut self) {
         self.crashed_primary = false;
+    }
+
+    /// Forgets the bad sectors beyond the end of a device of `size_sectors`.
+    pub(crate) fn truncate_bad_sectors(&mut self, size_sectors: u64) {
+        self.mark_written(SectorRange::new(size_sectors, u64::MAX - size_sectors));
+        self.unreadable.truncate(size_sectors.div_ceil(BLOCK_SECTORS));
     }
 
     /// Marks the superblock as dirty (`drbd_md_mark_dirty`).

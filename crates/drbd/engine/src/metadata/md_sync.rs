@@ -100,7 +100,10 @@ impl MetadataWriter<'_> {
         let Some(disk) = &mut device.disk else { return };
         let Some(version) = disk.sync.begin_write() else { return };
         let superblock = disk.superblock.clone();
-        let steps = vec![MetaStep::Write(vec![MetaBlock::SuperBlock(superblock)]), MetaStep::Flush];
+        let mut steps = vec![MetaStep::Write(vec![MetaBlock::SuperBlock(superblock)]), MetaStep::Flush];
+        if disk.sync.needs_data_flush() {
+            steps.insert(0, MetaStep::Flush);
+        }
         device.meta_job(ctx, DiskOpKind::SuperBlock(version), steps);
     }
 

@@ -61,6 +61,7 @@ impl Device {
         } else {
             disk.bitmap.resized_clean(plan.size)
         };
+        disk.truncate_bad_sectors(plan.size);
         let former = std::mem::replace(&mut disk.layout, plan.layout);
         // A crash may leave the old superblock beside the new one, so it must not claim to be the only one.
         let mut leaving = disk.superblock.clone();

@@ -25,6 +25,8 @@ pub struct SuperblockSync {
     own_resync_version: u64,
     /// The version that first says that the activity log applies after a crash (`PRIMARY_IND`).
     primary_version: u64,
+    /// The version that first omits the lost sectors that were written last.
+    written_version: u64,
 }
 
 impl SuperblockSync {
@@ -39,6 +41,7 @@ impl SuperblockSync {
             resync_end_version: 0,
             own_resync_version: 0,
             primary_version: 0,
+            written_version: 0,
         }
     }
 
@@ -120,15 +123,28 @@ impl SuperblockSync {
         !self.is_durable(self.primary_version)
     }
 
+    /// Marks the superblock dirty because lost sectors were written. Application writes are blocked until that is
+    /// durable, because after a crash those sectors would be unreadable again.
+    pub fn lost_sectors_written(&mut self) {
+        self.mark_dirty();
+        self.written_version = self.version;
+    }
+
+    /// Whether the superblock omits lost sectors whose new data may not be durable yet.
+    pub fn needs_data_flush(&self) -> bool {
+        !self.is_durable(self.written_version)
+    }
+
     /// Returns the superblock version that must become durable before an application write may complete, if
     /// any.
     pub fn blocking_version(&self) -> Option<u64> {
-        (!self.is_durable(self.uuid_version)).then_some(self.uuid_version)
+        let version = self.uuid_version.max(self.written_version);
+        (!self.is_durable(version)).then_some(version)
     }
 
     /// Returns the UUID that applications have seen, if the newest current UUID is not durable yet.
     pub fn fallback_uuid(&self) -> Option<u64> {
-        self.blocking_version().map(|_| self.fallback_uuid)
+        (!self.is_durable(self.uuid_version)).then_some(self.fallback_uuid)
     }
 
     pub fn check_invariants(&self) {
@@ -137,7 +153,8 @@ impl SuperblockSync {
             .max(self.uuid_version)
             .max(self.resync_end_version)
             .max(self.own_resync_version)
-            .max(self.primary_version);
+            .max(self.primary_version)
+            .max(self.written_version);
         assert!(newest <= self.version, "a superblock version lies in the future: {self:?}");
         assert!(!(self.is_writing && self.is_clean()), "a clean superblock is being written");
     }

@@ -20,6 +20,8 @@ pub(crate) enum OnDurable {
     Reply { ticket: CommandId, warnings: Vec<String> },
     /// Once the superblock is durable, report this write as complete to the application.
     Complete { request: IoRequestId },
+    /// Once the superblock is durable, the disk has shown that it still works, so fail this read of a bad sector.
+    FailRead { tag: Tag },
     /// Once the superblock is durable, continue this write that was received from a diskless peer.
     PeerWrite { tag: Tag },
     /// Once the superblock is durable, start a resync as the sync source, unless the connection state has

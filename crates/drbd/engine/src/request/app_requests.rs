@@ -202,8 +202,13 @@ impl AppRequests {
         self.reads.insert(tag, read);
     }
 
-    pub fn finish_read(&mut self, tag: Tag) -> Option<AppRead> {
-        self.reads.remove(&tag)
+    pub fn read_range(&self, tag: Tag) -> SectorRange {
+        self.reads[&tag].range
+    }
+
+    /// Removes a read that went to the local disk.
+    pub fn finish_read(&mut self, tag: Tag) -> AppRead {
+        self.reads.remove(&tag).expect("a local read is finished once")
     }
 
     /// Records the peer's reply for one piece of a read. Returns false if no such piece is pending.

@@ -16,13 +16,8 @@ impl Completions<'_> {
         };
         match kind {
             DiskOpKind::Fragment => self.writer().fragment_written(volume, tag, outcome),
-            DiskOpKind::Read => {
-                if let Some(read) = self.reader().local_read_done(volume, tag, outcome) {
-                    self.disk_failures().data_io_failed(volume, read.range);
-                    // The peer may still have the data.
-                    self.reader().begin_read(volume, read.request, read.range);
-                }
-            }
+            DiskOpKind::Read => self.local_read_done(volume, tag, outcome),
+            DiskOpKind::Probe => self.disk_failures().probe_done(volume, tag, outcome),
             DiskOpKind::Flush => self.local_flush_done(volume, tag, outcome),
             DiskOpKind::PeerWrite { write } => self.peer_writer().peer_write_done(volume, write, outcome),
             DiskOpKind::PeerRead => self.peer_reader().peer_read_done(volume, tag, outcome),
@@ -123,6 +118,10 @@ impl Completions<'_> {
                     self.writer().fail_write_if_lost(volume, request);
                     self.writer().complete_write(volume, request);
                 }
+                OnDurable::FailRead { tag } if self.devices[volume].has_only_good_disk() => {
+                    self.reader().fail_local_read(volume, tag)
+                }
+                OnDurable::FailRead { tag } => self.reader().restart_local_read(volume, tag),
                 OnDurable::PeerWrite { tag } => {
                     self.peer_writer().log_peer_write(volume, tag);
                     // The activity log was already checked for this event, and the next event may be far off.
@@ -136,6 +135,23 @@ impl Completions<'_> {
                     self.state_requests().agree_to_promotion(volume, incarnation)
                 }
             }
+        }
+    }
+
+    /// Handles the local disk's completion of an application read.
+    fn local_read_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+        if outcome.is_ok() {
+            return self.reader().complete_local_read(volume, tag);
+        }
+        self.ctx.out.push(Action::Release { payload: Payload(tag.0) });
+        let device = &self.devices[volume];
+        let range = device.requests.read_range(tag);
+        if device.has_only_good_disk() {
+            self.disk_failures().only_disk_failed_read(volume, range);
+            self.metadata_writer().when_durable(volume, OnDurable::FailRead { tag });
+        } else {
+            self.disk_failures().data_io_failed(volume, range);
+            self.reader().restart_local_read(volume, tag);
         }
     }
 

@@ -16,6 +16,8 @@ pub enum DiskOpKind {
     Fragment,
     /// Serves an application read.
     Read,
+    /// Tests whether one block is readable.
+    Probe,
     /// Serves an application flush.
     Flush,
     /// Writes all or part of a peer write, or flushes before it.

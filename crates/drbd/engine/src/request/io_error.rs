@@ -1,6 +1,7 @@
 //! Handling of a failing backing device: `on-io-error` and `disk-timeout`.
 //!
 //! An error on user data may be passed on without detaching. An error on metadata always detaches the disk.
+//! `read_errors` has the exception for the only UpToDate disk.
 //! Upstream: `__drbd_chk_io_error_` (drbd_int.h).
 
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
@@ -17,7 +18,7 @@ use crate::time::{Instant, tenths};
 const PASS_ON: u32 = 0;
 
 /// `on-io-error call-local-io-error` (`EP_CALL_HELPER`).
-const CALL_HANDLER: u32 = 1;
+pub(super) const CALL_HANDLER: u32 = 1;
 
 impl Device {
     /// Returns when `disk-timeout` expires for the oldest application request or metadata job on the disk
@@ -73,6 +74,14 @@ impl DiskFailures<'_> {
     /// Applies `on-io-error` after a read or write of user data has failed.
     pub(crate) fn data_io_failed(&mut self, volume: u16, range: SectorRange) {
         let device = &mut self.devices[volume];
+        if device.disk.is_some() {
+            let minor = device.minor();
+            let text = format!(
+                "drbd{minor}: I/O error on the backing device at sector {} (+{})",
+                range.start, range.count
+            );
+            self.ctx.log(Level::Error, text);
+        }
         let passes_on = device.disk.as_ref().is_some_and(|disk| disk.options.on_io_error == PASS_ON);
         if !passes_on || device.state().disk <= D::Negotiating {
             return self.disk_failed(volume);

@@ -8,7 +8,7 @@ use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{BlockRequest, Data, DataFlags, Packet};
 
 use crate::connection::Connection;
-use crate::connection::protocol_version::{ID_SYNCER, reply_bytes_max};
+use crate::connection::protocol_version::{ID_ASK_AGAIN, ID_SYNCER, reply_bytes_max};
 use crate::context::Context;
 use crate::device::Device;
 use crate::event::{Action, Inspection, InspectionResult, IoFault, Payload, Slice, Tag};
@@ -19,7 +19,7 @@ use crate::request::peer_write::checked_range;
 use crate::request::range_locks::LockOwner;
 use crate::resync::controller::STEP;
 
-/// The kinds of positive reply to a peer read.
+/// The kinds of reply to a peer read, other than a final refusal.
 #[derive(Clone, Copy, Debug)]
 enum ReadReply {
     /// The peer's read request is answered with the data from the local disk.
@@ -30,6 +30,8 @@ enum ReadReply {
     Zeroes,
     /// The peer's checksum matches, so no data is sent.
     InSync,
+    /// The sync source cannot read the range now, and the resync goes on.
+    AskAgain,
 }
 
 impl Device {
@@ -43,7 +45,7 @@ impl Device {
     ) {
         let (volume, sector, blksize) = (self.volume(), read.range.start, read.range.bytes() as u32);
         let is_application = read.kind == ReadKind::Application;
-        let is_synced = !matches!(read.kind, ReadKind::Application | ReadKind::Verify);
+        let is_synced = read.kind.is_resync();
         if is_synced && self.state().conn == C::Ahead {
             // In state Ahead the data could be overwritten before it arrives, and the peer would not be told.
             let ack = connection.ack(sector, blksize, read.block_id);
@@ -80,6 +82,10 @@ impl Device {
                 self.equal_checksum(ctx.now, read.range);
                 let ack = connection.ack(sector, blksize, read.block_id);
                 connection.send_meta(ctx, volume, Packet::RsIsInSync(ack));
+            }
+            Some(ReadReply::AskAgain) => {
+                let ack = connection.ack(sector, blksize, ID_ASK_AGAIN);
+                connection.send_meta(ctx, volume, Packet::NegRsDreply(ack));
             }
             None => {
                 let ack = connection.ack(sector, blksize, read.block_id);
@@ -159,30 +165,51 @@ impl PeerReader<'_> {
     pub(super) fn start_peer_read(&mut self, volume: u16, tag: Tag) {
         let Self { devices, ctx, .. } = self;
         let device = &mut devices[volume];
-        let Some(range) = device.peer_reads.get(tag).map(|r| r.range) else { return };
-        if device.state().disk != D::UpToDate || device.disk.is_none() {
+        let Some(PeerRead { range, kind, .. }) = device.peer_reads.get(tag) else { return };
+        let (Some(disk), D::UpToDate) = (&device.disk, device.state().disk) else {
             return self.finish_peer_read(volume, tag, None);
+        };
+        if disk.lost.overlaps(range) || kind.is_resync() && disk.unreadable.overlaps(range) {
+            return self.refuse_bad_sectors(volume, tag);
         }
         device.disk_ops.start(tag, DiskOpKind::PeerRead);
         device.counters.disk_read_kib += range.bytes() / 1024;
         ctx.out.push(Action::Read { tag, volume, range, into: None });
     }
 
+    /// Refuses a peer read of sectors that this disk cannot supply, although it stays UpToDate.
+    fn refuse_bad_sectors(&mut self, volume: u16, tag: Tag) {
+        let device = &self.devices[volume];
+        let read = device.peer_reads.get(tag).expect("the read is not answered yet");
+        let is_for_resync = read.kind.is_resync()
+            && read.incarnation == self.connection.incarnation()
+            && matches!(device.state().conn, C::SyncSource | C::PausedSyncS);
+        let asks_again = is_for_resync && device.disk.as_ref().is_some_and(|disk| !disk.unreadable.is_full());
+        if asks_again {
+            self.volume_jobs().resync(volume, |resync| resync.block_postponed());
+        } else if is_for_resync {
+            self.volume_jobs().resync(volume, |resync| resync.block_failed(read.range));
+        }
+        self.finish_peer_read(volume, tag, asks_again.then_some(ReadReply::AskAgain));
+    }
+
     /// Handles the disk's completion of a peer read.
     pub(super) fn peer_read_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         let inspection = self.inspection_for(volume, tag, outcome);
-        let requested = self.devices[volume].peer_reads.get(tag);
-        let requested = requested.map(|read| read.range);
-        let Self { devices, ctx, .. } = self;
-        let device = &mut devices[volume];
-        if let (Some(inspection), Some(read)) = (inspection, device.peer_reads.get(tag)) {
-            let data = Slice { payload: Payload(tag.0), offset: 0, len: read.range.bytes() as u32 };
+        let device = &mut self.devices[volume];
+        let Some(PeerRead { range, .. }) = device.peer_reads.get(tag) else { return };
+        if outcome.is_err() && device.has_only_good_disk() {
+            self.disk_failures().only_disk_failed_read(volume, range);
+            return self.refuse_bad_sectors(volume, tag);
+        }
+        if let Some(inspection) = inspection {
+            let data = Slice { payload: Payload(tag.0), offset: 0, len: range.bytes() as u32 };
             device.disk_ops.start(tag, DiskOpKind::PeerReadInspection);
-            ctx.out.push(Action::Inspect { tag, data: outcome.is_ok().then_some(data), inspection });
+            self.ctx.out.push(Action::Inspect { tag, data: outcome.is_ok().then_some(data), inspection });
         } else {
             self.finish_peer_read(volume, tag, outcome.is_ok().then_some(ReadReply::Data));
         }
-        if let (true, Some(range)) = (outcome.is_err(), requested) {
+        if outcome.is_err() {
             self.volume_jobs().resync(volume, |resync| resync.block_failed(range));
             self.disk_failures().data_io_failed(volume, range);
         }

@@ -47,7 +47,7 @@ pub struct PeerWriteProgress {
     /// At least one local disk operation for this write from the peer has failed.
     pub failed: bool,
     /// The data of this write from the peer was submitted to the disk, not only the flush that precedes it.
-    written: bool,
+    pub written: bool,
     /// The number of local disk operations that are still in flight for this write from the peer.
     steps_left: u32,
 }
@@ -291,6 +291,12 @@ pub enum ReadKind {
     Checksum(Payload),
     /// An online verify request for the block's digest (`P_OV_REQUEST`).
     Verify,
+}
+
+impl ReadKind {
+    pub fn is_resync(self) -> bool {
+        !matches!(self, Self::Application | Self::Verify)
+    }
 }
 
 /// A read request, as received from the peer.

@@ -223,11 +223,15 @@ impl PeerWriter<'_> {
     /// Finishes a peer write: acknowledges it and releases its extents, payload and range lock.
     fn finish_peer_write(&mut self, volume: u16, tag: Tag) {
         let device = &mut self.devices[volume];
-        let Some(PeerWriteProgress { write, extents, failed, .. }) = device.peer_writes.remove(tag) else {
+        let Some(PeerWriteProgress { write, extents, failed, written, .. }) = device.peer_writes.remove(tag)
+        else {
             return;
         };
         let outcome = if failed { Err(IoFault) } else { Ok(()) };
         device.release_extents(extents, self.ctx.now);
+        if written && !failed {
+            device.mark_written(write.range);
+        }
         let Self { ctx, connection, .. } = self;
         if let Some(payload) = write.payload {
             ctx.out.push(Action::Release { payload });

@@ -9,7 +9,7 @@ use crate::connection::Connection;
 use crate::context::Context;
 use crate::device::Device;
 use crate::devices::Devices;
-use crate::event::{Action, IoFault, IoRequest, IoRequestId, PacketData, Payload, RequestError, Slice, Tag};
+use crate::event::{Action, IoRequest, IoRequestId, PacketData, Payload, RequestError, Slice, Tag};
 use crate::request::app_requests::AppRead;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::remote_read::{PieceState, RemoteRead};
@@ -41,6 +41,7 @@ impl Reader<'_> {
         let device = &mut devices[volume];
         let state = device.state();
         let can_read_locally = match &device.disk {
+            Some(disk) if disk.lost.overlaps(range) => false,
             Some(_) if state.disk == D::UpToDate => true,
             Some(disk) if device.resync_setup.is_bitmap_complete() => !disk.bitmap.any_set(range),
             _ => false,
@@ -78,21 +79,20 @@ impl Reader<'_> {
         ctx.out.push(Action::Read { tag, volume, range, into: (!may_time_out).then_some(request) });
     }
 
-    /// Handles the local disk's completion of an application read. Returns the read if it has failed and must be
-    /// restarted.
-    pub(super) fn local_read_done(
-        &mut self,
-        volume: u16,
-        tag: Tag,
-        outcome: Result<(), IoFault>,
-    ) -> Option<AppRead> {
-        let read = self.devices[volume].requests.finish_read(tag)?;
-        if outcome.is_err() {
-            self.ctx.out.push(Action::Release { payload: Payload(tag.0) });
-            return Some(read);
-        }
+    pub(super) fn complete_local_read(&mut self, volume: u16, tag: Tag) {
+        let read = self.devices[volume].requests.finish_read(tag);
         self.complete_read(volume, &read, Payload(tag.0));
-        None
+    }
+
+    /// Starts a read again that the local disk has failed. The peer may still have the data.
+    pub(super) fn restart_local_read(&mut self, volume: u16, tag: Tag) {
+        let read = self.devices[volume].requests.finish_read(tag);
+        self.begin_read(volume, read.request, read.range);
+    }
+
+    pub(super) fn fail_local_read(&mut self, volume: u16, tag: Tag) {
+        let read = self.devices[volume].requests.finish_read(tag);
+        self.ctx.fail_request(volume, read.request, None, RequestError::Io);
     }
 
     fn complete_read(&mut self, volume: u16, read: &AppRead, payload: Payload) {
@@ -152,7 +152,10 @@ impl Reader<'_> {
         let Some(answers) = &read.remote else { return };
         let slices: Vec<Slice> = answers.slices().collect();
         match slices.as_slice() {
-            _ if answers.is_refused() && device.state().disk == D::UpToDate => {
+            _ if answers.is_refused()
+                && device.state().disk == D::UpToDate
+                && !device.has_lost(read.range) =>
+            {
                 // The read went to the peer only because of `read-balancing`, so the local disk can serve it.
                 self.release(&slices);
                 let tag = self.ctx.tag();

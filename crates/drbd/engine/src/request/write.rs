@@ -157,8 +157,9 @@ impl Writer<'_> {
         let (range, extents) = (fragment.range(), fragment.extents_at_disk());
         fragment.local_done(outcome);
         device.release_extents(extents, self.ctx.now);
-        if outcome.is_err() {
-            self.disk_failures().data_io_failed(volume, range);
+        match outcome {
+            Ok(()) => device.mark_written(range),
+            Err(IoFault) => self.disk_failures().data_io_failed(volume, range),
         }
         self.locks().unlock(volume, range);
         self.finish_fragment_if_done(volume, tag);

@@ -57,6 +57,7 @@ impl Resource {
                 d.verify_deadline(now),
                 d.catch_up.deadline(),
                 d.disk_deadline(),
+                d.disk.as_ref().and_then(|disk| disk.unreadable.deadline()),
                 d.peer_reads.deadline(),
                 cooling,
             ]

@@ -20,8 +20,11 @@ impl Device {
     /// Marks a range as in sync because the checksums of both nodes match. Does nothing after the resync was
     /// aborted, because the range may have been written since the checksum was computed.
     pub(crate) fn equal_checksum(&mut self, now: Instant, range: SectorRange) {
-        let (Some(disk), Some(resync)) = (&mut self.disk, &mut self.resync.running) else { return };
-        disk.bitmap.clear_range(range);
+        if self.resync.running.is_none() {
+            return;
+        }
+        self.mark_synced(range);
+        let (Some(disk), Some(resync)) = (&self.disk, &mut self.resync.running) else { return };
         resync.record_progress(now, disk.bitmap.count());
         resync.record_equal_checksum(range);
     }

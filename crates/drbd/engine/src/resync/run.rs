@@ -4,20 +4,25 @@
 //! clear the bits. The target requests nothing before its superblock says Inconsistent, and clears a bit on
 //! disk only after the block is durable. A crash can therefore leave extra bits set, but never a stale block
 //! marked as in sync.
+//!
+//! A block that the source cannot read keeps the resync open, so that writes are still replicated. The target asks
+//! for it again until an application has written it, or the disk has recovered.
 
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{BlockAck, Data, Packet};
 use units::SectorRange;
 
 use crate::connection::Connection;
-use crate::connection::protocol_version::{ID_SYNCER, PROTOCOL_TARGET_REPORTS_END};
+use crate::connection::protocol_version::{ID_ASK_AGAIN, ID_SYNCER, PROTOCOL_TARGET_REPORTS_END};
 use crate::context::Context;
 use crate::device::Device;
 use crate::event::{Action, IoFault, Level, Payload, Slice, Tag};
 use crate::handlers::Handler;
+use crate::metadata::disk::BLOCK_SECTORS;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::range_locks::LockOwner;
 use crate::resync::session::{DataReply, ResyncRequest};
+use crate::resync_after::ResyncActivity;
 use crate::state::State;
 use crate::time::Instant;
 use crate::volume_jobs::FollowUp;
@@ -28,6 +33,39 @@ impl Device {
         let resync = self.resync.running.as_ref().filter(|_| self.state().conn == C::SyncTarget)?;
         let is_fixed = self.disk.as_ref().is_none_or(|disk| disk.options.c_plan_ahead_ds == 0);
         Some(resync.controller().deadline(now, is_fixed))
+    }
+
+    /// Whether a resync runs that has copied everything but unreadable blocks.
+    pub(crate) fn awaits_unreadable_blocks(&self) -> bool {
+        let (Some(disk), Some(resync)) = (&self.disk, &self.resync.running) else { return false };
+        let unreadable = match self.state().conn {
+            C::SyncTarget | C::PausedSyncT => resync.retries.unreadable_blocks(),
+            _ => disk.unreadable.count() + disk.lost.blocks(),
+        };
+        (1..=unreadable).contains(&disk.bitmap.count())
+    }
+
+    /// Tells the devices that depend on this one through `resync-after` of a change. They do not wait for unreadable
+    /// blocks.
+    pub(crate) fn report_resync_activity(&mut self, ctx: &mut Context) {
+        let of_state = self.state().resync_activity();
+        let activity =
+            ResyncActivity { syncs: of_state.syncs && !self.awaits_unreadable_blocks(), ..of_state };
+        let former = self.resync.reported.replace(activity).unwrap_or(State::NEW.resync_activity());
+        if activity != former {
+            ctx.out.push(Action::ResyncActivityChanged { minor: self.minor(), activity });
+        }
+    }
+
+    /// Records that a resync has made `range` equal on both disks.
+    pub(super) fn mark_synced(&mut self, range: SectorRange) {
+        if let Some(disk) = &mut self.disk {
+            disk.bitmap.clear_range(range);
+            disk.mark_written(range);
+        }
+        if let Some(resync) = &mut self.resync.running {
+            resync.retries.synced(range.start / BLOCK_SECTORS);
+        }
     }
 
     /// Whether the resync should pause, because applications have used the device since the last check and
@@ -135,9 +173,7 @@ impl Resyncer<'_> {
         let len = request.range.bytes() as u32;
         match outcome {
             Ok(()) => {
-                if let Some(disk) = &mut self.device.disk {
-                    disk.bitmap.clear_range(request.range);
-                }
+                self.device.mark_synced(request.range);
                 let ack = self.connection.ack(sector, len, ID_SYNCER);
                 self.connection.send_meta(self.ctx, self.volume, Packet::RsWriteAck(ack));
             }
@@ -159,10 +195,60 @@ impl Resyncer<'_> {
     pub(crate) fn refusal_received(&mut self, ack: BlockAck, is_permanent: bool) {
         let Some(resync) = self.device.resync.running.as_mut() else { return };
         let Some(range) = resync.refusal_received(ack.sector) else { return };
-        if is_permanent {
-            resync.record_failure(range);
-        }
         self.then.push(FollowUp::ReleaseGate(range));
+        if !is_permanent {
+            return;
+        }
+        if ack.block_id == ID_ASK_AGAIN {
+            return self.ask_again(range);
+        }
+        let is_first = resync.failed_blocks() == 0;
+        resync.record_failure(range);
+        if is_first {
+            self.log_refusal(range);
+        }
+    }
+
+    /// Target: schedules the requests for a range that the source cannot read now, and records it as lost once it is
+    /// narrowed down to one block.
+    fn ask_again(&mut self, range: SectorRange) {
+        let (Some(disk), Some(resync)) = (&mut self.device.disk, &mut self.device.resync.running) else {
+            return;
+        };
+        let block = range.start / BLOCK_SECTORS;
+        let starts_run =
+            !resync.retries.is_unreadable(block) && (block == 0 || !resync.retries.is_unreadable(block - 1));
+        resync.ask_again(range);
+        if !resync.retries.is_unreadable(block) {
+            return;
+        }
+        disk.mark_lost(range);
+        if starts_run {
+            self.log_refusal(range);
+        }
+    }
+
+    fn log_refusal(&mut self, range: SectorRange) {
+        let minor = self.device.minor();
+        let text =
+            format!("drbd{minor}: the sync source cannot read sector {} (+{})", range.start, range.count);
+        self.ctx.log(Level::Error, text);
+    }
+
+    /// Source: records that the target is told to ask again for a block.
+    pub(crate) fn block_postponed(&mut self) {
+        if let Some(resync) = &mut self.device.resync.running {
+            resync.has_postponed = true;
+        }
+    }
+
+    /// Source: ends the resync, because a target that does not ask again has ended it without the unreadable blocks.
+    pub(crate) fn target_gave_up(&mut self) {
+        let left = self.device.dirty_blocks();
+        if let Some(resync) = &mut self.device.resync.running {
+            resync.target_gave_up(left);
+        }
+        self.finish();
     }
 
     /// Source: counts the target's positive or negative acknowledgement of a resync block.

@@ -15,7 +15,9 @@ use crate::request::range_locks::RangeLocks;
 use crate::resync::controller::{ResyncController, longest_blocks};
 use crate::resync::ending::ResyncEnding;
 use crate::resync::progress::Progress;
+use crate::resync::retries::Retries;
 use crate::resync::savings::Savings;
+use crate::resync_after::ResyncActivity;
 use crate::step::Step;
 use crate::time::Instant;
 
@@ -78,6 +80,8 @@ enum Drain {
 pub struct ResyncState {
     pub(super) running: Option<Resync>,
     pub(super) ending: ResyncEnding,
+    /// What the devices that depend on this one were last told, if anything.
+    pub(super) reported: Option<ResyncActivity>,
 }
 
 impl ResyncState {
@@ -90,6 +94,11 @@ impl ResyncState {
         if let Some(resync) = &mut self.running {
             resync.progress.paused(now, matches!(conn, C::PausedSyncS | C::PausedSyncT));
         }
+    }
+
+    /// Whether this node is the source of a resync in which it has told the target to ask again for some block.
+    pub fn has_postponed_blocks(&self) -> bool {
+        self.running.as_ref().is_some_and(|resync| resync.has_postponed)
     }
 
     /// Returns the number of finished writes that wait until a repeated resync cannot undo them.
@@ -109,6 +118,10 @@ pub struct Resync {
     progress: Progress,
     /// The number of blocks that could not be resynced (`rs_failed`).
     failed: u64,
+    /// On the sync target: the blocks that the source cannot read now.
+    pub(super) retries: Retries,
+    /// On the sync source: the target was told to ask again for some block.
+    pub(super) has_postponed: bool,
     /// On the sync source: the target has reported the end of the resync. Its last acknowledgements may still
     /// follow on the meta socket.
     target_is_done: bool,
@@ -137,6 +150,8 @@ impl Resync {
             savings,
             progress: Progress::new(now, total),
             failed: 0,
+            retries: Retries::default(),
+            has_postponed: false,
             target_is_done: false,
             preparing: None,
             ready_at: None,
@@ -176,6 +191,16 @@ impl Resync {
     /// Counts `range` as failed. The resync skips it, and the target stays Inconsistent (`drbd_rs_failed_io`).
     pub fn record_failure(&mut self, range: SectorRange) {
         self.failed += range.count.div_ceil(BLOCK_SECTORS);
+    }
+
+    /// Target: schedules the requests for a range that the source cannot read now. Counts the range as failed if too
+    /// many wait already.
+    pub fn ask_again(&mut self, range: SectorRange) {
+        if self.retries.refused(range) {
+            self.position = self.position.min(range.start / BLOCK_SECTORS);
+        } else {
+            self.record_failure(range);
+        }
     }
 
     pub fn failed_blocks(&self) -> u64 {
@@ -224,6 +249,10 @@ impl Resync {
         packet_bytes_max: u32,
         gate: &mut RangeLocks<Tag>,
     ) -> Vec<SectorRange> {
+        self.retries.begin_round_if_due(now);
+        if self.retries.postpones_all(disk.bitmap.count()) {
+            return Vec::new();
+        }
         let mut allowed = self.controller.allowance(now, &disk.options);
         let mut wrapped = false;
         let mut ranges: Vec<SectorRange> = Vec::new();
@@ -236,6 +265,10 @@ impl Resync {
                 self.position = 0;
                 continue;
             };
+            if self.retries.is_postponed(first) {
+                self.position = first + 1;
+                continue;
+            }
             // A thin request always covers a whole discard granule, even beyond the allowance.
             let longest = REQUEST_BLOCKS_MAX
                 .min(longest_blocks(allowed, &disk.options))
@@ -243,7 +276,10 @@ impl Resync {
                 .min(u64::from(packet_bytes_max) / 512 / BLOCK_SECTORS)
                 .min(self.savings.longest(first));
             let mut end = first + 1;
-            while end < disk.bitmap.bits() && end - first < longest && disk.bitmap.is_set(end) {
+            let joins = |block: u64| {
+                disk.bitmap.is_set(block) && !self.retries.contains(block) && !self.retries.contains(first)
+            };
+            while end < disk.bitmap.bits() && end - first < longest && joins(end) {
                 end += 1;
             }
             self.position = end;
@@ -256,6 +292,7 @@ impl Resync {
                 start,
                 ResyncRequest { range, payload: None, writing: None, is_zero: false, checksum: None },
             );
+            self.retries.requested(first);
             self.in_flight_sectors += range.count;
             self.controller.record_request(range.count);
             allowed = allowed.saturating_sub(range.count);
@@ -371,6 +408,11 @@ impl Resync {
     /// Source: records that the target has reported the end of the resync.
     pub fn target_reported_end(&mut self) {
         self.target_is_done = true;
+    }
+
+    /// Source: records that the target has ended the resync without the `left` blocks that are still out of sync.
+    pub fn target_gave_up(&mut self, left: u64) {
+        self.failed = left.max(1);
     }
 
     /// Source: whether the target has reported the end of the resync.

@@ -74,6 +74,11 @@ impl StateExchange<'_> {
 
     /// Handles the peer's `P_STATE`, and compares the UUIDs if that is due (`receive_state`).
     pub(crate) fn state_received(&mut self, volume: u16, word: StateWord) {
+        // The target had begun the resync when it sent the refused request, so this state is from after its end.
+        let is_incomplete = word.conn() == C::Connected && word.disk() == D::Inconsistent;
+        if is_incomplete && self.devices[volume].resync.has_postponed_blocks() {
+            self.volume_jobs().resync(volume, |resync| resync.target_gave_up());
+        }
         let device = &mut self.devices[volume];
         let os = device.state();
         if os.conn <= C::TearDown {

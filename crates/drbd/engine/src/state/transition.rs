@@ -5,7 +5,7 @@ use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 
 use crate::context::Context;
 use crate::device::Device;
-use crate::event::{Action, Level};
+use crate::event::Level;
 use crate::handlers::Handler;
 use crate::jobs::Transitions;
 use crate::state::State;
@@ -91,12 +91,7 @@ impl Transitions<'_> {
         self.suspender().suspend_if_due(volume, os, ns);
         let device = &mut self.devices[volume];
         log_state_change(self.ctx, device.minor(), os, ns);
-        if os.resync_activity() != ns.resync_activity() {
-            self.ctx.out.push(Action::ResyncActivityChanged {
-                minor: device.minor(),
-                activity: ns.resync_activity(),
-            });
-        }
+        device.report_resync_activity(self.ctx);
         if os.disk == D::Inconsistent
             && os.pdsk == D::Inconsistent
             && os.peer == Role::Secondary

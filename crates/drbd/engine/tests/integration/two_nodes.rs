@@ -1,6 +1,7 @@
 //! Tests that connect two engines to each other, without real disks or sockets.
 
 mod attach;
+mod bad_sectors;
 mod congestion;
 mod discards;
 mod durable;

@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 
-use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions, ResizeParams};
+use drbd_api::admin::{ConnectParams, DiskOptions, ResizeParams};
 use drbd_api::code;
 use drbd_engine::event::{AdminCommand, Event};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{Packet, StateWord};
 
 use crate::two_nodes::fresh_disk::fresh_disk;
-use crate::two_nodes::pair::{DISK_BYTES, Pair};
+use crate::two_nodes::pair::{DISK_BYTES, Pair, net_options};
 
 const VOLUMES: u16 = 3;
 
@@ -21,7 +21,7 @@ fn all_are(pair: &Pair, connection: C, disk: D) -> bool {
 impl Pair {
     pub fn connect(&mut self, n: usize, connect_params: ConnectParams) -> i32 {
         let address = |n: usize| SocketAddr::from(([127, 0, 0, 1], n as u16 + 1));
-        let options = NetOptions::default();
+        let options = net_options();
         self.run_command(
             n,
             AdminCommand::Connect { local: address(n), peer: address(1 - n), options, connect_params },
@@ -31,7 +31,7 @@ impl Pair {
 
 /// Returns a StandAlone pair in which both nodes are Primary of all volumes.
 fn split_brain(seed: u64) -> Pair {
-    let mut pair = Pair::of(seed, VOLUMES, &NetOptions::default());
+    let mut pair = Pair::of(seed, VOLUMES, &net_options());
     pair.is_reliable = true;
     pair.until_holds(|pair| all_are(pair, C::Connected, D::Inconsistent));
     for volume in 0..VOLUMES {

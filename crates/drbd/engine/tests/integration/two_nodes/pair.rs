@@ -1,6 +1,6 @@
 //! The test harness: two engines with in-memory sockets and disks. A seed decides the order of events.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions, Refusal};
@@ -87,14 +87,23 @@ pub struct Pair {
     pub stalls_discards: bool,
     /// What node 0 would find on its disk after a power cut.
     pub durable: Durable,
+    /// For each node, the sectors that its disk cannot read until they are written.
+    pub bad_sectors: [BTreeSet<u64>; 2],
+    /// The `block_id` that replaces that of every `P_NEG_RS_DREPLY`, as if one node were of another implementation.
+    pub refusal_id: Option<u64>,
+    /// For each node, whether the devices that depend on it through `resync-after` wait.
+    pub blocks_dependents: [bool; 2],
     /// The node whose next data write fails.
     fails_write: Option<usize>,
 }
 
+pub fn net_options() -> NetOptions {
+    NetOptions { verify_alg: "crc32c".into(), ..NetOptions::default() }
+}
+
 impl Pair {
     pub fn new(seed: u64) -> Self {
-        let options = NetOptions { verify_alg: "crc32c".into(), ..NetOptions::default() };
-        Self::of(seed, 1, &options)
+        Self::of(seed, 1, &net_options())
     }
 
     /// Creates two DRBD engines for a test and starts connecting them. Each has `volumes` volumes, whose
@@ -137,6 +146,9 @@ impl Pair {
             stalls_discards: false,
             durable: Durable::default(),
             fails_write: None,
+            bad_sectors: Default::default(),
+            refusal_id: None,
+            blocks_dependents: [false; 2],
         };
         for n in 0..2 {
             for volume in 0..volumes {
@@ -295,7 +307,16 @@ impl Pair {
         assert!(actions.len() < ACTIONS_MAX, "{} actions in one turn", actions.len());
         for action in actions {
             self.durable.issued(n, &action);
+            if let Action::Write { range, .. } = &action {
+                self.bad_sectors[n].retain(|sector| !(range.start..range.end()).contains(sector));
+            }
             match action {
+                Action::Read { tag, range, .. }
+                    if self.bad_sectors[n].range(range.start..range.end()).next().is_some() =>
+                {
+                    self.nodes[n].due.push_back(PendingEvent::FailedIo(tag));
+                }
+                Action::ResyncActivityChanged { activity, .. } => self.blocks_dependents[n] = activity.syncs,
                 Action::Write { tag, .. } if self.fails_write == Some(n) => {
                     self.fails_write = None;
                     self.nodes[n].due.push_back(PendingEvent::FailedIo(tag));
@@ -324,7 +345,10 @@ impl Pair {
                 Action::RunHandler(call) => self.nodes[n].due.push_back(PendingEvent::Handler(call.run)),
                 Action::Agree { agreed } => self.agreed = agreed,
                 Action::Close { socket, .. } => self.close_socket(n, socket),
-                Action::Send { socket, volume, packet, data } => {
+                Action::Send { socket, volume, mut packet, data } => {
+                    if let (Packet::NegRsDreply(ack), Some(id)) = (&mut packet, self.refusal_id) {
+                        ack.block_id = id;
+                    }
                     let payload = data.map(|d| PacketData {
                         payload: Payload(Payload::FROM_DRIVER | self.numbers),
                         len: d.len,

@@ -146,6 +146,8 @@ pub fn connected() -> ResourceStatus {
             block_bytes: 512,
             was_degraded: false,
             is_recovering: false,
+            unreadable: Vec::new(),
+            awaits_unreadable: false,
         }],
     }
 }

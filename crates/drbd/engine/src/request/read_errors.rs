@@ -1,0 +1,89 @@
+//! Read errors on the only UpToDate disk.
+//!
+//! Detaching that disk would turn one bad sector into the loss of the whole device. So it stays attached, whatever
+//! `on-io-error` says, for as long as it accepts writes. (Upstream applies `on-io-error`.)
+
+use drbd_format::names::{ConnectionState as C, DiskState as D};
+use units::SectorRange;
+
+use crate::device::Device;
+use crate::event::{Action, IoFault, Level, Payload, Tag};
+use crate::handlers::Handler;
+use crate::jobs::DiskFailures;
+use crate::metadata::disk::BLOCK_SECTORS;
+use crate::metadata::lost_sectors::merged;
+use crate::request::disk_ops::DiskOpKind;
+use crate::request::io_error::CALL_HANDLER;
+use crate::request::unreadable::Finding;
+
+impl Device {
+    /// Whether the local disk is UpToDate, and no connected peer's is.
+    pub(crate) fn has_only_good_disk(&self) -> bool {
+        let state = self.state();
+        state.disk == D::UpToDate && (state.conn < C::Connected || state.pdsk != D::UpToDate)
+    }
+
+    /// Whether the local disk has stale data in `range`, although it may be UpToDate.
+    pub(crate) fn has_lost(&self, range: SectorRange) -> bool {
+        self.disk.as_ref().is_some_and(|disk| disk.lost.overlaps(range))
+    }
+
+    /// Records that a write has put current data into `range` of the local disk.
+    pub(crate) fn mark_written(&mut self, range: SectorRange) {
+        if let Some(disk) = &mut self.disk {
+            disk.mark_written(range);
+        }
+    }
+
+    /// Returns the sectors that the local disk cannot supply.
+    pub(crate) fn unreadable_sectors(&self) -> Vec<SectorRange> {
+        let Some(disk) = &self.disk else { return Vec::new() };
+        merged(disk.unreadable.ranges().chain(disk.lost.ranges().iter().copied()))
+    }
+}
+
+impl DiskFailures<'_> {
+    /// Handles a failed read on the only UpToDate disk. Probes find the blocks, and a superblock write tests the
+    /// disk as a whole.
+    pub(crate) fn only_disk_failed_read(&mut self, volume: u16, range: SectorRange) {
+        let disk = self.devices[volume].disk.as_mut().expect("an UpToDate disk is attached");
+        disk.unreadable.suspect(range);
+        disk.mark_dirty();
+    }
+
+    /// Reads the next block that may be unreadable, or may have recovered.
+    pub(crate) fn probe_if_due(&mut self, volume: u16) {
+        let device = &mut self.devices[volume];
+        let size_sectors = device.size_sectors();
+        let Some(disk) = &mut device.disk else { return };
+        let Some((tag, block)) = disk.unreadable.begin_probe(self.ctx.now, || self.ctx.tag()) else { return };
+        let start = block * BLOCK_SECTORS;
+        let range = SectorRange::new(start, BLOCK_SECTORS.min(size_sectors - start));
+        device.disk_ops.start(tag, DiskOpKind::Probe);
+        self.ctx.out.push(Action::Read { tag, volume, range, into: None });
+    }
+
+    pub(super) fn probe_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+        self.ctx.out.push(Action::Release { payload: Payload(tag.0) });
+        let device = &mut self.devices[volume];
+        let minor = device.minor();
+        let Some(disk) = &mut device.disk else { return };
+        let Some((block, finding)) = disk.unreadable.finish_probe(self.ctx.now, tag, outcome.is_ok()) else {
+            return;
+        };
+        let sector = block * BLOCK_SECTORS;
+        if finding == Finding::Recovered {
+            return self
+                .ctx
+                .info(format_args!("drbd{minor}: the block at sector {sector} is readable again"));
+        }
+        let text = format!(
+            "drbd{minor}: I/O error on the only UpToDate disk, which stays attached: \
+             the block at sector {sector} is unreadable until it is written"
+        );
+        self.ctx.log(Level::Error, text);
+        if disk.options.on_io_error == CALL_HANDLER && disk.unreadable.count() == 1 {
+            self.handler_runner().call(Handler::LocalIoError, volume);
+        }
+    }
+}
