@@ -81,11 +81,12 @@ impl Roles<'_> {
                 let is_consistent = os.disk == D::Consistent;
                 let needs_fencing = error_code == code::PRIMARY_NOP
                     || (error_code == code::NO_UP_TO_DATE_DISK && is_consistent);
-                if !(needs_fencing
-                    && fenced == FenceResult::NotRun
-                    && self.fencer().fence_for_promotion(promotion))
-                {
-                    self.ctx.reply(ticket, Err(refused(error_code)));
+                if !needs_fencing || fenced != FenceResult::NotRun {
+                    return self.ctx.reply(ticket, Err(refused(error_code)));
+                }
+                if !self.fencer().fence_for_promotion(promotion) {
+                    // The handler is not run for an Inconsistent disk. `--force` overrides that as it does a failure.
+                    self.promote_after_fencing(promotion, FenceResult::Failed);
                 }
                 return;
             }
