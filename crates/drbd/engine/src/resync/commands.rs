@@ -68,6 +68,13 @@ impl ResyncCommands<'_> {
         if !alone && os.conn < C::Connected {
             return self.ctx.reply(ticket, Err(refused(code::NEED_CONNECTION)));
         }
+        if alone && ns.disk < os.disk && os.pdsk == D::Inconsistent {
+            let detail = "the peer's disk was Inconsistent when it was last seen, so this is the only whole copy; \
+                          to discard it anyway, detach it first";
+            return self
+                .ctx
+                .reply(ticket, Err(Refusal { code: code::NO_UP_TO_DATE_DISK, detail: detail.to_owned() }));
+        }
         if let Some(error_code) = os.full_resync_error(side) {
             let detail = format!("this node's disk is {}, the peer's is {}", os.disk, os.pdsk);
             return self.ctx.reply(ticket, Err(Refusal { code: error_code, detail }));

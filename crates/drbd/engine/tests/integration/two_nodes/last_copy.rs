@@ -110,6 +110,14 @@ fn an_inconsistent_disk_never_overwrites_the_only_good_one() {
 }
 
 #[test]
+fn the_only_good_disk_is_not_invalidated_after_a_disconnect() {
+    let mut pair = with_one_good_disk();
+    assert_eq!(pair.run_command(0, AdminCommand::Disconnect { force: false }), 0);
+    assert_eq!(pair.run_command(0, AdminCommand::Invalidate { volume: 0 }), code::NO_UP_TO_DATE_DISK);
+    assert_eq!(pair.state(0), (C::StandAlone, D::UpToDate, D::Inconsistent));
+}
+
+#[test]
 fn a_diskless_peer_is_neither_synced_nor_declared_equal() {
     let mut pair = Pair::without_disk_faults(1);
     pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
