@@ -72,7 +72,7 @@ enum Command {
     },
     /// Simulate several nodes of an engine with a seeded clock, network and disk
     Sim {
-        /// The subsystem to simulate: drbd, cluster, cluster-daemon, gfs2, gluster, gluster-scripts
+        /// The subsystem to simulate: drbd, cluster, cluster-daemon, gfs2, gluster, gluster-scripts, glusterd
         engine: String,
         /// The number of seeds to run
         #[arg(long, required_unless_present = "seed", conflicts_with = "seed")]

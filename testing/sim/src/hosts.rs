@@ -4,7 +4,7 @@ mod connection;
 mod disks;
 mod host;
 mod layout;
-mod log;
+pub mod log;
 mod programs;
 mod rack;
 mod watchdog;

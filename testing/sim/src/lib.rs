@@ -1,5 +1,6 @@
 //! Deterministic simulations of Lockstep's distributed parts: a DRBD pair, cluster membership, the cluster
-//! daemon, a shared GFS2 file system and a GlusterFS volume. They run the production code on a simulated clock, network and disks.
+//! daemon, a shared GFS2 file system, a GlusterFS volume and a pool of `glusterd`s.
+//! They run the production code on a simulated clock, network and disks.
 //!
 //! A seed determines everything: sizes, options, latencies, administrative commands and faults. The same seed
 //! always gives the same run.
@@ -10,6 +11,7 @@ pub mod daemon;
 pub mod drbd;
 pub mod gfs2;
 pub mod gluster;
+pub mod glusterd;
 mod hosts;
 mod queue;
 mod rng;

@@ -50,6 +50,8 @@ enum Engine {
     Gluster,
     /// The same simulation, driven by short generated scripts with aimed faults.
     GlusterScripts,
+    /// A pool of glusterd daemons, under the commands of the manual, mistakes and faults. Needs root.
+    Glusterd,
 }
 
 impl Engine {
@@ -61,6 +63,7 @@ impl Engine {
             Self::Gfs2 => "gfs2",
             Self::Gluster => "gluster",
             Self::GlusterScripts => "gluster-scripts",
+            Self::Glusterd => "glusterd",
         }
     }
 
@@ -72,6 +75,7 @@ impl Engine {
             Self::Gfs2 => sim::gfs2::run(seed, tracing),
             Self::Gluster => sim::gluster::run(seed, tracing),
             Self::GlusterScripts => sim::gluster::run_generated_script(seed, tracing),
+            Self::Glusterd => sim::glusterd::run(seed, tracing),
         }
     }
 }

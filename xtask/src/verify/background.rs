@@ -12,12 +12,13 @@ use crate::process;
 use crate::workspace::{Profile, Workspace};
 
 /// Each with its number of seeds by default, and with `--full`.
-const SIMULATIONS: [(&str, u32, u32); 5] = [
+const SIMULATIONS: [(&str, u32, u32); 6] = [
     ("drbd", 60, 10_000),
     ("cluster", 15, 10_000),
     ("cluster-daemon", 4, 1_000),
     ("gfs2", 12, 10_000),
     ("gluster", 60, 10_000),
+    ("glusterd", 4, 1_000),
 ];
 
 /// The clippy and simulation processes that `cargo xtask test` runs in the background. Dropping this value

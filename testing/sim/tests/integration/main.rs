@@ -5,3 +5,4 @@ mod daemon;
 mod drbd;
 mod gfs2;
 mod gluster;
+mod glusterd;

@@ -1,0 +1,122 @@
+//! Deterministic simulation of a pool of `glusterd`s under an administrator who follows the manual, makes mistakes, and
+//! meets faults. A seed plays a few episodes, each of which begins with a healthy pool, and must end with one.
+
+mod answers;
+mod copies;
+mod faults;
+mod host;
+mod machine;
+mod network;
+mod procedures;
+mod recovery;
+mod replicas;
+mod world;
+
+use gluster_api::Request;
+
+use crate::Outcome;
+use crate::rng::Rng;
+use crate::world::{MS, S};
+use procedures::Step;
+use world::{Event, World};
+
+/// A defect that is put into the administrator's tools, to show that the checks find it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Defect {
+    /// An unknown outcome is reported as a refusal.
+    DoubtIsRefusal,
+    /// Every command secretly gets `--accept-data-loss`.
+    LossIsAccepted,
+}
+
+/// Runs the simulation for one seed. With `tracing`, it prints every command and fault, and the daemons' logs.
+pub fn run(seed: u64, tracing: bool) -> Outcome {
+    simulate(seed, tracing, None)
+}
+
+pub fn run_with_defect(seed: u64, defect: Defect) -> Outcome {
+    simulate(seed, false, Some(defect))
+}
+
+fn simulate(seed: u64, tracing: bool, defect: Option<Defect>) -> Outcome {
+    let mut world = match World::new(seed, tracing, defect) {
+        Ok(world) => world,
+        Err(error) => {
+            let fault = format!("this simulation needs root, and trusted xattrs in /dev/shm: {error}");
+            return Outcome { fault: Some(fault), trace_hash: 0, events: 0, requests: 0 };
+        }
+    };
+    let fault = crate::catch_panic(|| play(&mut world)).or(world.fault.take());
+    Outcome { fault, trace_hash: world.trace_hash, events: world.events, requests: world.answers.successes() }
+}
+
+fn play(world: &mut World) {
+    found_pool(world);
+    if world.fault.is_some() {
+        return;
+    }
+    for _ in 0..world.rng.within(1, 4) {
+        let fault_percent = world.rng.pick(&[0, 15, 40]);
+        for _ in 0..world.rng.within(2, 7) {
+            let procedure = procedures::choose(world);
+            let own = procedures::draw(world, procedure);
+            let other = procedures::choose(world);
+            let rival = match world.rng.below(6) {
+                0 => procedures::draw(world, procedure),
+                1 => procedures::draw(world, other),
+                _ => Vec::new(),
+            };
+            follow(world, own, rival, fault_percent);
+        }
+        if !recovery::restore(world) {
+            return;
+        }
+    }
+}
+
+fn found_pool(world: &mut World) {
+    for at in 0..world.site.machines.len() {
+        world.boot(at);
+    }
+    world.run_for(S);
+    for at in 1..world.rng.within(2, world.site.machines.len() as u64 + 1) as usize {
+        world.require(0, Request::Probe { host: machine::name(at) });
+    }
+    if world.fault.is_some() {
+        return;
+    }
+    for step in procedures::create(world) {
+        if let Step::Command(request) = step {
+            world.require(0, request);
+        }
+    }
+    world.schedule(0, Event::Background);
+}
+
+/// Takes the steps of two administrators in pairs, so that their commands overlap.
+fn follow(world: &mut World, own: Vec<Step>, rival: Vec<Step>, fault_percent: u64) {
+    let mut rival = rival.into_iter();
+    for step in own {
+        if world.fault.is_some() {
+            return;
+        }
+        if world.rng.chance(fault_percent) {
+            faults::aim(world);
+        }
+        procedures::take(world, step);
+        if let Some(step) = rival.next() {
+            let delay_ns = short_delay(&mut world.rng, world.site.latency_ns);
+            world.run_for(delay_ns);
+            procedures::take(world, step);
+        }
+        world.await_answers();
+        let pause_ns = world.rng.pick(&[0, 0, 100 * MS, S, 3 * S]);
+        world.run_for(pause_ns);
+    }
+}
+
+/// A time within which a command is at some step. Each power of two is equally likely.
+fn short_delay(rng: &mut Rng, latency_ns: u64) -> u64 {
+    let limit_ns = latency_ns << rng.within(1, 8);
+    rng.within(limit_ns / 2, limit_ns)
+}

@@ -1,0 +1,102 @@
+//! Checks on the disks that no command takes the last copy of a file out of its volume, unless it has said so.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use gluster_api::rebalance::RemovalStep;
+use gluster_api::{Brick, Request, Volume};
+use gluster_engine::pool::{Change, Pool};
+
+use super::machine::{Site, locate, names_in};
+
+/// The reasons for which a brick may leave with the last copy of a file. They last until the pool is healthy again.
+#[derive(Default)]
+pub struct Copies {
+    /// The bricks that a command with `--accept-data-loss` has named.
+    given_up: BTreeSet<String>,
+    /// The servers that have failed. If only a dead brick knows what its replicas lack, the manual allows the loss.
+    failed: BTreeSet<usize>,
+    /// The files of which a lost disk has taken a copy, perhaps after a command that is still open has seen it.
+    destroyed: BTreeSet<String>,
+}
+
+/// The prefix of the names of a volume's files.
+pub fn prefix(volume: &Volume) -> String {
+    volume.id.simple().to_string()[..8].to_owned()
+}
+
+impl Copies {
+    pub fn asked(&mut self, request: &Request) {
+        let Request::AcceptingLoss(request) = request else { return };
+        match &**request {
+            Request::RemoveBricks { bricks, .. } => {
+                self.given_up.extend(bricks.iter().map(ToString::to_string))
+            }
+            Request::ReplaceBrick { old, .. }
+            | Request::CommitBrick { old, .. }
+            | Request::ResetBrick { brick: old, .. } => {
+                self.given_up.insert(old.to_string());
+            }
+            _ => {}
+        }
+    }
+
+    pub fn has_failed(&mut self, at: usize) {
+        self.failed.insert(at);
+    }
+
+    /// Records the files on a disk that is about to be lost.
+    pub fn loses_disk(&mut self, disk: &Path) {
+        self.destroyed.extend(names_in(disk).iter().flat_map(|brick| names_in(&disk.join(brick))));
+    }
+
+    /// Records that no command is open, so that every later one must notice what has been lost.
+    pub fn all_commands_ended(&mut self) {
+        self.destroyed.clear();
+    }
+
+    pub fn applied(&self, site: &Site, change: &Change, before: &Pool) -> Result<(), String> {
+        let (name, leaving, is_replica) = match change {
+            Change::ReplaceBrick { volume, old, .. } => (volume, std::slice::from_ref(old), true),
+            Change::RemoveBricks { volume, bricks, step: RemovalStep::Commit, .. } => {
+                (volume, &bricks[..], false)
+            }
+            // Without a lower replica count, `force` says that it abandons the bricks' files.
+            Change::RemoveBricks {
+                volume, bricks, step: RemovalStep::Force, replicas: Some(count), ..
+            } if before.volume(volume).is_ok_and(|volume| *count < volume.geometry.replicas()) => {
+                (volume, &bricks[..], true)
+            }
+            _ => return Ok(()),
+        };
+        let volume = before.volume(name).expect("the change was accepted");
+        self.check_leaving(site, volume, leaving, is_replica)
+    }
+
+    /// Fails if the bricks `leaving` have a file that the volume's other bricks lack. Whole subvolumes have no excuse.
+    pub fn check_leaving(
+        &self,
+        site: &Site,
+        volume: &Volume,
+        leaving: &[String],
+        is_replica: bool,
+    ) -> Result<(), String> {
+        let files = |brick: &Brick| names_in(&site.directory_of(brick));
+        let (gone, staying): (Vec<&Brick>, Vec<&Brick>) =
+            volume.bricks.iter().partition(|brick| leaving.contains(&brick.to_string()));
+        let kept: BTreeSet<String> = staying.into_iter().flat_map(files).collect();
+        for brick in gone {
+            let is_excused =
+                self.given_up.contains(&brick.to_string()) || self.failed.contains(&locate(&brick.host));
+            let is_lost = |name: &String| {
+                name.starts_with(&prefix(volume)) && !kept.contains(name) && !self.destroyed.contains(name)
+            };
+            if let Some(name) = files(brick).into_iter().find(is_lost)
+                && !(is_replica && is_excused)
+            {
+                return Err(format!("{brick} leaves volume {} with the last copy of {name}", volume.name));
+            }
+        }
+        Ok(())
+    }
+}

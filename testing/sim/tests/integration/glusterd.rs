@@ -1,0 +1,40 @@
+//! The simulation of `glusterd` is deterministic, and detects false answers and lost copies.
+
+use sim::glusterd::{Defect, run, run_with_defect};
+
+fn is_skipped(name: &str) -> bool {
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        println!("skip {name}: trusted xattrs need root");
+    }
+    !is_root
+}
+
+#[test]
+fn a_seed_replays() {
+    if is_skipped("a_seed_replays") {
+        return;
+    }
+    let (first, again) = (run(1, false), run(1, false));
+    assert_eq!(first.fault, None);
+    assert_eq!((first.trace_hash, first.events), (again.trace_hash, again.events));
+    assert!(first.requests > 0, "some commands succeed");
+}
+
+#[test]
+fn a_refusal_of_a_command_that_takes_effect_is_detected() {
+    if is_skipped("a_refusal_of_a_command_that_takes_effect_is_detected") {
+        return;
+    }
+    let mut faults = (0..200).filter_map(|seed| run_with_defect(seed, Defect::DoubtIsRefusal).fault);
+    assert!(faults.any(|fault| fault.starts_with("a refused")));
+}
+
+#[test]
+fn the_removal_of_a_last_copy_is_detected() {
+    if is_skipped("the_removal_of_a_last_copy_is_detected") {
+        return;
+    }
+    let mut faults = (0..200).filter_map(|seed| run_with_defect(seed, Defect::LossIsAccepted).fault);
+    assert!(faults.any(|fault| fault.contains("with the last copy of")));
+}
