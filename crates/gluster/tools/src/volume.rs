@@ -86,6 +86,14 @@ struct Messages<'a> {
 /// status is 0.
 fn execute_and_format(gluster: &Cli, request: &Request, words: &Messages<'_>) -> Result<String, Failure> {
     let outcome = gluster.execute(request)?;
+    if let Ok(Some(remark)) = &outcome
+        && matches!(
+            request,
+            Request::AddBricks { .. } | Request::ReplaceBrick { .. } | Request::CommitBrick { .. }
+        )
+    {
+        eprintln!("{remark}");
+    }
     if gluster.options.is_xml {
         let refusal = outcome.err().map(|refusal| refusal.0);
         let output = match &refusal {

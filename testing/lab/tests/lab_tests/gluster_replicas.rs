@@ -133,6 +133,31 @@ fn races(lab: &TestLab, brick: &str, words: &str, write: &str) -> String {
 }
 
 #[test]
+fn no_force_puts_a_brick_on_the_root_disk() {
+    if !can_run("no_force_puts_a_brick_on_the_root_disk") {
+        return;
+    }
+    let lab = servers("unmounted", &["a"]);
+    lab.inside("a", "echo '/dev/xvdb /bricks ext4 nofail 0 0' >> /etc/fstab");
+    gluster(&lab, "a", "volume create v replica 2 a:/other a:/bricks/2 force");
+    gluster(&lab, "a", "volume start v");
+    gluster(&lab, "a", "volume reset-brick v a:/bricks/2 start");
+    lab.wait_until(TIMEOUT, "a", "umount /bricks");
+    for words in [
+        "volume reset-brick v a:/bricks/2 a:/bricks/2 commit force",
+        "volume replace-brick v a:/bricks/2 a:/bricks/3 commit force",
+        "volume add-brick v a:/first a:/bricks/3 force",
+        "volume create w a:/first a:/bricks/3 force",
+    ] {
+        refuses(&lab, words, "is not mounted: /etc/fstab names a file system for /bricks");
+        lab.inside("a", "test -z \"$(ls -A /bricks)\" && test ! -e /first");
+    }
+    lab.inside("a", "mkfs.ext4 -qF /dev/xvdb && mount /bricks");
+    gluster(&lab, "a", "volume reset-brick v a:/bricks/2 a:/bricks/2 commit");
+    await_healed(&lab, "a", 2);
+}
+
+#[test]
 fn a_write_after_the_check_keeps_its_brick() {
     if !can_run("a_write_after_the_check_keeps_its_brick") {
         return;

@@ -49,14 +49,14 @@ impl BrickChanges {
         Self { local, peer_monitor, servers, proposer, queries, safety }
     }
 
-    /// `volume add-brick`.
+    /// `volume add-brick`. Returns a remark if a new brick is not running.
     pub fn add(
         &self,
         pool: &Pool,
         volume: String,
         expansion: Expansion,
         loss: DataLoss,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<String>, Refusal> {
         let Expansion { bricks, replicas, has_arbiter, force } = expansion;
         let before = pool.volume(&volume)?;
         let bricks = resolve::bricks(pool, self.local.id, &bricks)?;
@@ -71,7 +71,7 @@ impl BrickChanges {
         let is_first_replica = !before.is_redundant() && replicas.is_some_and(|replicas| replicas > 1);
         self.proposer.check_majority(pool)?;
         let checks = Checks::begin(Some(before));
-        brick_directories::with_prepared(
+        let remark = brick_directories::with_prepared(
             &self.servers,
             &bricks,
             before.id,
@@ -81,7 +81,7 @@ impl BrickChanges {
                 self.with_paused_mounts(&name, || {
                     self.proposer
                         .commit_checked(change, checks)
-                        .inspect(|()| self.queries.wait_for_new(&name, &bricks))
+                        .map(|()| self.queries.wait_for_new(&name, &bricks))
                 })
             },
         )?;
@@ -89,7 +89,7 @@ impl BrickChanges {
             // As in upstream, which considers these threads harmful on a replicated volume.
             self.proposer.set_afterwards(&name, "performance.client-io-threads", "off")?;
         }
-        Ok(())
+        Ok(remark)
     }
 
     pub fn remove(
@@ -180,23 +180,23 @@ impl BrickChanges {
     /// Stops the `leaving` bricks, which a command is removing from the volume, and then calls `recheck` and
     /// `commit`. No write can thus reach those bricks between the safety check and the configuration change.
     /// Restarts the bricks if either call is refused. The volume's mounts are paused throughout.
-    fn with_stopped_bricks(
+    fn with_stopped_bricks<T>(
         &self,
         volume: &Volume,
         leaving: &[&Brick],
         recheck: impl FnOnce() -> Result<(), Refusal>,
-        commit: impl FnOnce() -> Result<(), Refusal>,
-    ) -> Result<(), Refusal> {
+        commit: impl FnOnce() -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
         self.with_paused_mounts(&volume.name, || self.stop_and_commit(volume, leaving, recheck, commit))
     }
 
-    fn stop_and_commit(
+    fn stop_and_commit<T>(
         &self,
         volume: &Volume,
         leaving: &[&Brick],
         recheck: impl FnOnce() -> Result<(), Refusal>,
-        commit: impl FnOnce() -> Result<(), Refusal>,
-    ) -> Result<(), Refusal> {
+        commit: impl FnOnce() -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
         let mut stopped: Vec<&Brick> = Vec::new();
         for brick in leaving {
             let request = PeerRequest::FenceBrick { volume: volume.name.clone(), path: brick.path.clone() };
@@ -205,7 +205,10 @@ impl BrickChanges {
             }
         }
         let checked = if stopped.is_empty() { Ok(()) } else { recheck() };
-        let Err(refusal) = checked.and_then(|()| commit()) else { return Ok(()) };
+        let refusal = match checked.and_then(|()| commit()) {
+            Ok(done) => return Ok(done),
+            Err(refusal) => refusal,
+        };
         // A brick that may still leave must get no more writes.
         let may_resume = !outcome::is_unknown(&refusal);
         let mut reason = refusal.0;

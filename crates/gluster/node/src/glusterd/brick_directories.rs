@@ -9,14 +9,14 @@ use super::servers::{Phase, Servers};
 
 /// Prepares the bricks' directories on their servers and calls `commit`. Undoes the preparation if that is
 /// refused. A server that is not told undoes it when it expires. `step` selects the wording of errors.
-pub fn with_prepared(
+pub fn with_prepared<T>(
     servers: &Servers,
     bricks: &[NewBrick],
     volume_id: Uuid,
     force: bool,
     step: Phase,
-    commit: impl FnOnce() -> Result<(), Refusal>,
-) -> Result<(), Refusal> {
+    commit: impl FnOnce() -> Result<T, Refusal>,
+) -> Result<T, Refusal> {
     let mut prepared = 0;
     let result = bricks.iter().try_for_each(|brick| {
         let (path, host) = (brick.path.clone(), brick.host.clone());

@@ -116,6 +116,8 @@ impl BrickSupervisor {
         let pool = self.local.pool();
         let volume = pool.volume(name)?;
         let brick = self.local.brick(volume, path)?;
+        // A brick that an earlier release has put below an empty mount point would not start again.
+        expected_mounts::require_disk(&*self.local.host, &brick.host, path)?;
         let missed = pending_heals(path).unwrap_or_default();
         // The index of a disperse brick also lists the files that are being written.
         if missed > 0 && !force && !volume.is_dispersed() {

@@ -197,12 +197,13 @@ impl Commands {
                 self.maintenance.signal(&pool, &volume, None, BrickSignal::Statedump)?
             }
             Request::AddBricks { volume, replicas, has_arbiter, bricks, force } => {
-                self.brick_changes.add(
+                let remark = self.brick_changes.add(
                     &pool,
                     volume,
                     Expansion { bricks, replicas, has_arbiter, force },
                     loss,
                 )?;
+                return Ok(Response::Done { remark });
             }
             Request::Heal { volume, is_full } => self.healing.heal(&pool, &volume, is_full)?,
             Request::SetHealing { volume, what, is_on } => {
@@ -217,13 +218,15 @@ impl Commands {
             }
             Request::Task { volume } => return self.queries.task_report(&volume).map(Response::Task),
             Request::ReplaceBrick { volume, old, new } => {
-                self.brick_changes.replace(&pool, volume, &old, new, loss)?
+                let remark = self.brick_changes.replace(&pool, volume, &old, new, loss)?;
+                return Ok(Response::Done { remark });
             }
             Request::ResetBrick { volume, brick } => {
                 self.brick_changes.start_reset(&pool, &volume, &brick, loss)?
             }
             Request::CommitBrick { volume, old, new, force } => {
-                self.brick_changes.commit_reset(&pool, volume, &old, new, force, loss)?;
+                let remark = self.brick_changes.commit_reset(&pool, volume, &old, new, force, loss)?;
+                return Ok(Response::Done { remark });
             }
         }
         Ok(Response::Done { remark: None })

@@ -43,7 +43,7 @@ pub struct Provisional {
     local: Arc<LocalServer>,
     consensus: Arc<Consensus>,
     bricks: Arc<BrickSupervisor>,
-    directories: Mutex<PreparedDirectories>,
+    directories: PreparedDirectories,
     /// Not stored, because `glusterd` starts all bricks when it starts.
     fences: Mutex<Vec<Fence>>,
 }
@@ -55,8 +55,8 @@ impl Provisional {
         consensus: Arc<Consensus>,
         bricks: Arc<BrickSupervisor>,
     ) -> io::Result<Self> {
-        let file = local.settings.directory.join("lockstep/prepared-bricks");
-        let directories = Mutex::new(PreparedDirectories::load(file, Instant::now() + LIFETIME)?);
+        let store = local.settings.directory.join("lockstep/prepared-bricks");
+        let directories = PreparedDirectories::load(store, Instant::now() + LIFETIME)?;
         Ok(Self { local, consensus, bricks, directories, fences: Mutex::default() })
     }
 
@@ -66,20 +66,25 @@ impl Provisional {
             return Refusal::new("Brick isn't allowed to be created inside glusterd's working directory.");
         }
         expected_mounts::require_disk(&*self.local.host, host, path)?;
-        self.directories.lock().prepare(path, host, volume_id, force, Instant::now() + LIFETIME)
+        self.directories.prepare(path, host, volume_id, force, Instant::now() + LIFETIME)
     }
 
     /// Undoes one [`Self::prepare`].
     pub fn forget(&self, path: &str, volume_id: Uuid) {
-        self.directories.lock().forget(path, volume_id);
+        self.directories.forget(path, volume_id);
     }
 
     /// Makes the preparation of the bricks that `pool` has final.
     pub fn confirm(&self, pool: &Pool) {
-        self.directories.lock().confirm(|path, volume_id| {
+        self.resolve_directories(pool, None);
+    }
+
+    fn resolve_directories(&self, pool: &Pool, decided_until: Option<Instant>) {
+        let is_brick_of = |path: &str, volume_id: Uuid| {
             let volume = pool.volumes.iter().find(|volume| volume.id == volume_id);
             volume.is_some_and(|volume| self.local.brick(volume, path).is_ok())
-        });
+        };
+        self.directories.resolve(is_brick_of, decided_until);
     }
 
     /// Stops a running brick until [`Self::resume`], or until the fence expires.
@@ -113,7 +118,7 @@ impl Provisional {
             self.fences.lock().retain(|fence| {
                 pool.volume(&fence.volume).and_then(|volume| self.local.brick(volume, &fence.path)).is_ok()
             });
-            let has_expired = self.directories.lock().has_expired(now)
+            let has_expired = self.directories.has_expired(now)
                 || self.fences.lock().iter().any(|fence| fence.expires < now);
             if has_expired && !pool.is_handed_back && self.consensus.settle(&pool).is_ok() {
                 self.undo_expired(now);
@@ -122,8 +127,6 @@ impl Provisional {
     }
 
     fn undo_expired(&self, now: Instant) {
-        self.confirm(&self.local.pool());
-        self.directories.lock().forget_expired(now);
         let expired: Vec<Fence> = self.fences.lock().extract_if(.., |fence| fence.expires < now).collect();
         for Fence { volume, path, .. } in expired {
             // This is refused if the brick has left the volume.
@@ -134,5 +137,6 @@ impl Provisional {
                 Err(refusal) => tracing::info!("brick {path} stays stopped: {refusal}"),
             }
         }
+        self.resolve_directories(&self.local.pool(), Some(now));
     }
 }

@@ -222,11 +222,21 @@ impl Queries {
         }
     }
 
-    /// If the volume is started, waits until these new bricks are listening.
-    pub fn wait_for_new(&self, name: &str, bricks: &[NewBrick]) {
-        if self.local.pool().volume(name).is_ok_and(|volume| volume.state == VolumeState::Started) {
-            let is_new = |role: &ProcessRole| matches!(role, ProcessRole::Brick(spec) if bricks.iter().any(|new| new.to_string() == spec.to_string()));
-            self.wait_for(name, |process| process.pid.is_some() || !is_new(&process.role));
+    /// If the volume is started, waits until these new bricks are listening. Returns a remark if some are not.
+    pub fn wait_for_new(&self, name: &str, bricks: &[NewBrick]) -> Option<String> {
+        if !self.local.pool().volume(name).is_ok_and(|volume| volume.state == VolumeState::Started) {
+            return None;
         }
+        let is_new = |role: &ProcessRole| match role {
+            ProcessRole::Brick(spec) => bricks.iter().any(|new| new.to_string() == spec.to_string()),
+            _ => false,
+        };
+        let down = self.wait_for(name, |process| process.pid.is_some() || !is_new(&process.role));
+        (!down.is_empty()).then(|| {
+            format!(
+                "These bricks are in the volume now, but are not running: {}. See the glusterd log on their servers",
+                down.join(", ")
+            )
+        })
     }
 }

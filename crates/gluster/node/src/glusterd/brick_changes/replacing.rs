@@ -28,7 +28,7 @@ impl BrickChanges {
         old: &BrickSpec,
         new: BrickSpec,
         loss: DataLoss,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<String>, Refusal> {
         brick(pool, &name, old)?;
         if *old == new {
             return Refusal::new(format!(
@@ -38,6 +38,7 @@ impl BrickChanges {
         self.swap_brick(pool, name, old, new, true, loss)
     }
 
+    /// Returns a remark if the new brick is not running.
     fn swap_brick(
         &self,
         pool: &Pool,
@@ -46,7 +47,7 @@ impl BrickChanges {
         new: BrickSpec,
         force: bool,
         loss: DataLoss,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<String>, Refusal> {
         let (volume, leaving) = (pool.volume(&name)?, [brick(pool, &name, old)?]);
         let is_reset = *old == new;
         let bricks = resolve::bricks(pool, self.local.id, &[new])?;
@@ -74,7 +75,7 @@ impl BrickChanges {
                     || {
                         self.proposer
                             .commit_checked(change, checks)
-                            .inspect(|()| self.queries.wait_for_new(&name, &bricks))
+                            .map(|()| self.queries.wait_for_new(&name, &bricks))
                     },
                 )
             },
@@ -130,7 +131,7 @@ impl BrickChanges {
         new: BrickSpec,
         force: bool,
         loss: DataLoss,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<String>, Refusal> {
         brick(pool, &name, old)?;
         if *old != new {
             return Refusal::new(
@@ -151,7 +152,7 @@ impl BrickChanges {
         let is_marked = |refusal: &Refusal| refusal.0.contains("is already part of a volume");
         let outcome = match pool.volume(&name)?.is_redundant() {
             true => self.swap_brick(pool, name, old, new, force, loss),
-            false => self.resume_only_copy(pool, &name, new, force),
+            false => self.resume_only_copy(pool, &name, new, force).map(|()| None),
         };
         outcome.map_err(|refusal| {
             if !is_marked(&refusal) {

@@ -1,12 +1,16 @@
 //! Records the directories that were marked for a change that has not taken effect yet, and what they were before.
 
+use std::collections::BTreeMap;
+use std::fs::{self, File};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use gluster_api::Refusal;
 use serde::{Deserialize, Serialize};
-use threads::Instant;
+use threads::{Instant, Mutex};
 use uuid::Uuid;
+use xxhash_rust::xxh64::xxh64;
 
 use crate::glusterd::brick_path;
 use crate::glusterd::store_files::write_atomically;
@@ -41,125 +45,148 @@ impl Prepared {
         self.mark(self.previous);
         if !self.existed {
             // This fails if anything was put there.
-            let _ = std::fs::remove_dir(&self.path);
+            let _ = fs::remove_dir(&self.path);
         }
     }
 }
 
-/// A directory is recorded on disk before it is changed. Its volume id counts as taken only once it is confirmed, so
-/// a command can be repeated at once after any failure.
+/// A directory's record, if it has one. It is locked while the directory is changed, so a disk that hangs holds up
+/// only the commands that name it.
+type Slot = Arc<Mutex<Option<Prepared>>>;
+
+/// A directory is recorded in a file of its own before it is changed. Its volume id counts as taken only once it is
+/// confirmed, so a command can be repeated at once after any failure.
 pub struct PreparedDirectories {
-    file: PathBuf,
-    all: Vec<Prepared>,
+    store: PathBuf,
+    slots: Mutex<BTreeMap<String, Slot>>,
 }
 
 impl PreparedDirectories {
-    /// Reads what an earlier run of the daemon has left, which then `expires` anew.
-    pub fn load(file: PathBuf, expires: Instant) -> io::Result<Self> {
-        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", file.display()));
-        let mut all: Vec<Prepared> = match std::fs::read(&file) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| named(error.into()))?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            Err(error) => return Err(named(error)),
+    /// Reads what an earlier run of the daemon has left in the directory `store`, which then `expires` anew.
+    pub fn load(store: PathBuf, expires: Instant) -> io::Result<Self> {
+        let named = |path: &Path, error: io::Error| {
+            io::Error::new(error.kind(), format!("{}: {error}", path.display()))
         };
-        for prepared in &mut all {
-            prepared.expires = expires;
+        fs::create_dir_all(&store).map_err(|error| named(&store, error))?;
+        let mut slots = BTreeMap::new();
+        for entry in fs::read_dir(&store).map_err(|error| named(&store, error))? {
+            let file = entry?.path();
+            // Any other file is from an interrupted write.
+            if file.extension() == Some("json".as_ref()) {
+                let read = fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+                let prepared = Prepared { expires, ..read.map_err(|error| named(&file, error))? };
+                slots.insert(prepared.path.clone(), Arc::new(Mutex::new(Some(prepared))));
+            }
         }
-        Ok(Self { file, all })
+        Ok(Self { store, slots: Mutex::new(slots) })
     }
 
-    fn store(&self) -> io::Result<()> {
-        write_atomically(&self.file, &serde_json::to_vec(&self.all)?, 0o600)
+    fn slot(&self, path: &str) -> Slot {
+        Arc::clone(self.slots.lock().entry(path.to_owned()).or_default())
     }
 
-    fn store_or_log(&self) {
-        if let Err(error) = self.store() {
-            tracing::error!("cannot write the store in {}: {error}", self.file.display());
+    /// Lists the slots, and drops those that are empty and unused.
+    fn all_slots(&self) -> Vec<Slot> {
+        let mut slots = self.slots.lock();
+        slots.retain(|_, slot| Arc::get_mut(slot).is_none_or(|unused| unused.get_mut().is_some()));
+        slots.values().cloned().collect()
+    }
+
+    fn file_of(&self, prepared: &Prepared) -> PathBuf {
+        self.store.join(format!("{:016x}.json", xxh64(prepared.path.as_bytes(), 0)))
+    }
+
+    fn write(&self, prepared: &Prepared) -> io::Result<()> {
+        write_atomically(&self.file_of(prepared), &serde_json::to_vec(prepared)?, 0o600)
+    }
+
+    /// The removal is synced: a record that returned could undo a brick whose volume has been deleted since.
+    fn remove(&self, record: &mut Option<Prepared>) {
+        let Some(prepared) = record.take() else { return };
+        let removed =
+            fs::remove_file(self.file_of(&prepared)).and_then(|()| File::open(&self.store)?.sync_all());
+        self.log_failure(removed);
+    }
+
+    fn log_failure(&self, stored: io::Result<()>) {
+        if let Err(error) = stored {
+            tracing::error!("cannot write the store in {}: {error}", self.store.display());
         }
     }
 
     pub fn prepare(
-        &mut self,
+        &self,
         path: &str,
         host: &str,
         volume_id: Uuid,
         force: bool,
         expires: Instant,
     ) -> Result<(), Refusal> {
-        let index = self.all.iter().position(|prepared| prepared.path == path).unwrap_or_else(|| {
-            let existed = std::fs::symlink_metadata(path).is_ok();
+        let slot = self.slot(path);
+        let mut record = slot.lock();
+        let prepared = record.get_or_insert_with(|| {
+            let existed = fs::symlink_metadata(path).is_ok();
             let previous = brick_path::volume_id_of(path).ok();
-            self.all.push(Prepared { path: path.to_owned(), existed, previous, claims: Vec::new(), expires });
-            self.all.len() - 1
+            Prepared { path: path.to_owned(), existed, previous, claims: Vec::new(), expires }
         });
-        self.all[index].claims.push(volume_id);
-        self.all[index].expires = expires;
-        let stored = self.store().map_err(|error| Refusal(format!("{}: {error}", self.file.display())));
+        prepared.claims.push(volume_id);
+        prepared.expires = expires;
+        let stored =
+            self.write(prepared).map_err(|error| Refusal(format!("{}: {error}", self.store.display())));
         let outcome = stored.and_then(|()| {
-            let prepared = &self.all[index];
             prepared.mark(prepared.previous);
             brick_path::prepare(path, host, volume_id, force)
         });
         if outcome.is_err() {
-            self.forget(path, volume_id);
+            self.withdraw(&mut record, volume_id);
         }
         outcome
     }
 
     /// Withdraws one command's claim.
-    pub fn forget(&mut self, path: &str, volume_id: Uuid) {
-        let Some(index) = self.all.iter().position(|prepared| prepared.path == path) else { return };
-        let prepared = &mut self.all[index];
+    pub fn forget(&self, path: &str, volume_id: Uuid) {
+        self.withdraw(&mut self.slot(path).lock(), volume_id);
+    }
+
+    fn withdraw(&self, record: &mut Option<Prepared>, volume_id: Uuid) {
+        let Some(prepared) = record else { return };
         let Some(claim) = prepared.claims.iter().rposition(|claim| *claim == volume_id) else { return };
         let mut remaining = prepared.claims.clone();
         remaining.remove(claim);
         if remaining.is_empty() {
-            self.all.remove(index).undo();
+            prepared.undo();
+            self.remove(record);
         } else {
             prepared.mark(remaining.last().copied());
             prepared.claims = remaining;
+            self.log_failure(self.write(prepared));
         }
-        self.store_or_log();
     }
 
-    /// Gives each directory that `is_brick_of` a volume that claims it the id of that volume for good.
-    pub fn confirm(&mut self, is_brick_of: impl Fn(&str, Uuid) -> bool) {
-        self.end(|prepared| {
-            let winner = prepared.claims.iter().find(|claim| is_brick_of(&prepared.path, **claim));
-            if let Some(winner) = winner {
-                prepared.mark(Some(*winner));
+    /// Gives each directory that `is_brick_of` a volume that claims it the id of that volume for good. Undoes the
+    /// others if they have expired before `decided_until`. A directory that is being changed is left for later.
+    pub fn resolve(&self, is_brick_of: impl Fn(&str, Uuid) -> bool, decided_until: Option<Instant>) {
+        for slot in self.all_slots() {
+            let Some(mut record) = slot.try_lock() else { continue };
+            let Some(prepared) = &*record else { continue };
+            match prepared.claims.iter().find(|claim| is_brick_of(&prepared.path, **claim)) {
+                Some(winner) => prepared.mark(Some(*winner)),
+                None if decided_until.is_some_and(|until| prepared.expires < until) => prepared.undo(),
+                None => continue,
             }
-            winner.is_some()
-        });
+            self.remove(&mut record);
+        }
     }
 
     pub fn has_expired(&self, now: Instant) -> bool {
-        self.all.iter().any(|prepared| prepared.expires < now)
-    }
-
-    pub fn forget_expired(&mut self, now: Instant) {
-        self.end(|prepared| {
-            let has_expired = prepared.expires < now;
-            if has_expired {
-                prepared.undo();
-            }
-            has_expired
-        });
-    }
-
-    /// Drops the records for which `finish` returns true.
-    fn end(&mut self, finish: impl Fn(&Prepared) -> bool) {
-        let count = self.all.len();
-        self.all.retain(|prepared| !finish(prepared));
-        if self.all.len() < count {
-            self.store_or_log();
-        }
+        let has_expired =
+            |record: &Option<Prepared>| record.as_ref().is_some_and(|prepared| prepared.expires < now);
+        self.all_slots().iter().any(|slot| slot.try_lock().is_some_and(|record| has_expired(&record)))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
     use std::time::Duration;
 
     use super::*;
@@ -178,12 +205,12 @@ mod tests {
 
     #[test]
     fn a_failed_command_leaves_a_directory_as_it_was() {
-        with_record("a_failed_command_leaves_a_directory_as_it_was", |mut record, path| {
+        with_record("a_failed_command_leaves_a_directory_as_it_was", |record, path| {
             record.prepare(path, "a", IDS[0], true, Instant::now()).unwrap();
             record.forget(path, IDS[0]);
             assert!(!Path::new(path).exists());
             record.prepare(path, "a", IDS[0], true, Instant::now()).unwrap();
-            record.confirm(|_, id| id == IDS[0]);
+            record.resolve(|_, id| id == IDS[0], None);
             for id in [IDS[0], IDS[1]] {
                 record.prepare(path, "a", id, true, Instant::now()).unwrap();
                 record.forget(path, id);
@@ -194,26 +221,37 @@ mod tests {
 
     #[test]
     fn the_command_that_takes_effect_decides_the_volume_id() {
-        with_record("the_command_that_takes_effect_decides_the_volume_id", |mut record, path| {
+        with_record("the_command_that_takes_effect_decides_the_volume_id", |record, path| {
             for id in IDS {
                 record.prepare(path, "a", id, true, Instant::now()).unwrap();
             }
             record.forget(path, IDS[2]);
-            record.confirm(|_, id| id == IDS[0]);
+            record.resolve(|_, id| id == IDS[0], None);
             record.forget(path, IDS[1]);
             assert!(brick_path::is_marked(path, IDS[0]));
         });
     }
 
     #[test]
+    fn a_directory_that_hangs_holds_up_no_other() {
+        with_record("a_directory_that_hangs_holds_up_no_other", |record, path| {
+            let slot = record.slot("/hung");
+            let _busy = slot.lock();
+            record.prepare(path, "a", IDS[0], true, Instant::now()).unwrap();
+            record.resolve(|_, _| true, None);
+            assert!(!record.has_expired(Instant::now() + Duration::from_secs(1)));
+        });
+    }
+
+    #[test]
     fn a_preparation_expires_also_after_a_restart() {
-        with_record("a_preparation_expires_also_after_a_restart", |mut record, path| {
+        with_record("a_preparation_expires_also_after_a_restart", |record, path| {
             let now = Instant::now();
             record.prepare(path, "a", IDS[0], true, now).unwrap();
-            let mut record = PreparedDirectories::load(record.file, now).unwrap();
-            record.forget_expired(now);
+            let record = PreparedDirectories::load(record.store, now).unwrap();
+            record.resolve(|_, _| false, Some(now));
             assert!(brick_path::is_marked(path, IDS[0]));
-            record.forget_expired(now + Duration::from_secs(1));
+            record.resolve(|_, _| false, Some(now + Duration::from_secs(1)));
             assert!(!Path::new(path).exists());
         });
     }
