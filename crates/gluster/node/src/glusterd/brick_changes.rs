@@ -179,6 +179,7 @@ impl BrickChanges {
 
     /// Stops the `leaving` bricks, which a command is removing from the volume, and then calls `recheck` and
     /// `commit`. No write can thus reach those bricks between the safety check and the configuration change.
+    /// Skips `recheck` if none of their servers answers.
     /// Restarts the bricks if either call is refused. The volume's mounts are paused throughout.
     fn with_stopped_bricks<T>(
         &self,
@@ -198,13 +199,17 @@ impl BrickChanges {
         commit: impl FnOnce() -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         let mut stopped: Vec<&Brick> = Vec::new();
+        let mut is_any_reached = false;
         for brick in leaving {
             let request = PeerRequest::FenceBrick { volume: volume.name.clone(), path: brick.path.clone() };
-            if matches!(self.servers.request(brick.server, request), Ok(PeerReply::Done)) {
+            let reply = self.servers.request(brick.server, request);
+            is_any_reached |= reply.is_ok();
+            if matches!(reply, Ok(PeerReply::Done)) {
                 stopped.push(brick);
             }
         }
-        let checked = if stopped.is_empty() { Ok(()) } else { recheck() };
+        // A server that answers now may have counted as dead in the first check, even if its brick is not running.
+        let checked = if is_any_reached { recheck() } else { Ok(()) };
         let refusal = match checked.and_then(|()| commit()) {
             Ok(done) => return Ok(done),
             Err(refusal) => refusal,

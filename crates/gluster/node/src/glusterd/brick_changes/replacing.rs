@@ -1,5 +1,7 @@
 //! `volume replace-brick` and `volume reset-brick`.
 
+use std::cell::Cell;
+
 use gluster_api::{Brick, BrickSpec, ProcessRole, Refusal, VolumeState};
 use gluster_engine::pool::{Change, Pool};
 
@@ -113,12 +115,19 @@ impl BrickChanges {
             return stop();
         }
         self.safety.check_copies(volume, &leaving, loss)?;
-        self.with_stopped_bricks(
-            volume,
-            &leaving,
-            || self.safety.recheck_copies(volume, &leaving, loss),
-            stop,
-        )
+        // The check passes a brick whose server is dead. If that server has returned, its brick needs another look.
+        let is_rechecked = Cell::new(false);
+        let recheck = || {
+            is_rechecked.set(true);
+            self.safety.recheck_copies(volume, &leaving, loss)
+        };
+        self.with_stopped_bricks(volume, &leaving, recheck, || {
+            if is_rechecked.get() {
+                stop()
+            } else {
+                Refusal::new(format!("Host {} not connected", spec.host))
+            }
+        })
     }
 
     /// `reset-brick … commit`: puts the directory back into service. Without `force`, refuses one that still
