@@ -42,8 +42,7 @@ impl GeoAdmin {
     fn run(&self, command: GeoCommand) -> anyhow::Result<Response> {
         let pool = self.local.pool();
         let keys = KeyCommands { settings: &self.local.settings, servers: &self.servers, pool: &pool };
-        let mut remark = None;
-        match command {
+        let remark = match command {
             GeoCommand::Status => return Ok(Response::Sessions(self.sessions(&pool))),
             GeoCommand::Copies { volume } => {
                 let named =
@@ -70,17 +69,13 @@ impl GeoAdmin {
                     was_read_only: false,
                     gateways: Vec::new(),
                 };
-                remark = self.create(&pool, session, pushes_keys, verifies, force)?;
+                self.create(&pool, session, pushes_keys, verifies, force)?
             }
-            GeoCommand::Act { primary, secondary, action } => {
-                remark = self.act(&pool, primary, secondary, action)?
-            }
-            GeoCommand::CreateKeys => {
-                remark = keys.create()?;
-            }
-            GeoCommand::CopyKeys { file } => remark = keys.copy(file)?,
-            GeoCommand::AuthorizeKeys { user, file } => remark = keys.authorize(user, &file)?,
-        }
+            GeoCommand::Act { primary, secondary, action } => self.act(&pool, primary, secondary, action)?,
+            GeoCommand::CreateKeys => keys.create()?,
+            GeoCommand::CopyKeys { file } => keys.copy(file)?,
+            GeoCommand::AuthorizeKeys { user, file } => keys.authorize(user, &file)?,
+        };
         Ok(Response::Done { remark })
     }
 
