@@ -17,7 +17,9 @@ pub enum Elsewhere {
     Linked,
     /// The primary has it under another name.
     Moved,
-    /// The primary has it only in a place that is not replicated, where it may be an unfinished copy.
+    /// The primary is or was a secondary, and has it only in its own `.lockstep-geo-moving`, perhaps unfinished.
+    Waiting,
+    /// The primary has it only in another place that is not replicated.
     Hidden,
     /// The primary does not have it, or only in its trash.
     Nowhere,
@@ -84,7 +86,8 @@ const HALTED: &[State] = &[State::Displaced, State::FailedOver];
 const RUNNING: &[State] = &[State::Mixed, State::PrimaryLost, State::Unproven, State::Mirrored];
 const WARY: &[State] = &[State::Mixed, State::PrimaryLost];
 const TRUSTING: &[State] = &[State::Unproven, State::Mirrored];
-const ANYWHERE: &[Elsewhere] = &[Elsewhere::Linked, Elsewhere::Moved, Elsewhere::Hidden, Elsewhere::Nowhere];
+const ANYWHERE: &[Elsewhere] =
+    &[Elsewhere::Linked, Elsewhere::Moved, Elsewhere::Waiting, Elsewhere::Hidden, Elsewhere::Nowhere];
 const ALWAYS: &[Occasion] =
     &[Occasion::Absent, Occasion::FileReplaced, Occasion::TreeReplaced, Occasion::Parked];
 const ANY_PROOF: &[Proof] = &[Proof::None, Proof::Circumstantial, Proof::Recorded, Proof::Witnessed];
@@ -92,8 +95,8 @@ const EITHER: &[bool] = &[false, true];
 
 /// The first row that applies decides. Each decides some case.
 #[rustfmt::skip]
-const NAME_ROWS: [NameRow; 16] = {
-    use Elsewhere::{Hidden, Linked, Moved, Nowhere};
+const NAME_ROWS: [NameRow; 18] = {
+    use Elsewhere::{Hidden, Linked, Moved, Nowhere, Waiting};
     use NameVerdict::{Keep, Leave, Park, Remove};
     use Occasion::{Absent, Parked, TreeReplaced};
     use Proof::{Circumstantial, Recorded, Witnessed};
@@ -117,11 +120,13 @@ const NAME_ROWS: [NameRow; 16] = {
         row("spare name",            RUNNING,        &[Linked],  ALWAYS,                  ANY_PROOF,               EITHER,  Remove),
         row("awaits its name",       RUNNING,        &[Moved],   &[Parked],               ANY_PROOF,               EITHER,  Leave),
         row("moved",                 RUNNING,        &[Moved],   ALWAYS,                  ANY_PROOF,               EITHER,  Park),
+        row("on its way upstream",   TRUSTING,       &[Waiting], &[Parked],               ANY_PROOF,               EITHER,  Leave),
+        row("unfinished upstream",   RUNNING,        &[Waiting], ALWAYS,                  ANY_PROOF,               EITHER,  Keep),
         row("hidden",                RUNNING,        &[Hidden],  ALWAYS,                  ANY_PROOF,               EITHER,  Keep),
         row("deletion ignored",      RUNNING,        &[Nowhere], &[Absent],               ANY_PROOF,               &[true], Leave),
         row("spared without a name", RUNNING,        &[Nowhere], &[TreeReplaced, Parked], ANY_PROOF,               &[true], Keep),
         row("tree replaced",         TRUSTING,       &[Nowhere], &[TreeReplaced],         &[Recorded, Witnessed],  EITHER,  Park),
-        row("tree replaced in a gap", &[Mirrored],   &[Nowhere], &[TreeReplaced],         &[Circumstantial],       EITHER,  Park),
+        row("tree replaced in gap",  &[Mirrored],    &[Nowhere], &[TreeReplaced],         &[Circumstantial],       EITHER,  Park),
         row("deleted",               TRUSTING,       &[Nowhere], ALWAYS,                  &[Recorded, Witnessed],  EITHER,  Remove),
         row("deleted in a gap",      &[Mirrored],    &[Nowhere], ALWAYS,                  &[Circumstantial],       EITHER,  Remove),
         row("came and went",         WARY,           &[Nowhere], ALWAYS,                  &[Witnessed],            EITHER,  Remove),

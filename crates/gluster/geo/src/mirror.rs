@@ -206,7 +206,7 @@ impl Mirror<'_> {
                     names.insert(entry);
                 }
                 Ok(Some(Location::Unknown)) => _ = self.outcome.borrow_mut().findings.nameless.insert(gfid),
-                Ok(Some(Location::Trash | Location::Private) | None) => {}
+                Ok(Some(Location::Trash | Location::Parked | Location::Private) | None) => {}
                 Err(error) => self.fail_inode(gfid, &[], error),
             }
         }

@@ -27,6 +27,8 @@ pub enum Location {
     /// A lookup has confirmed this name, which is replicated.
     Public(Entry),
     Trash,
+    /// Below [`PARKED`], because the volume is or was a secondary.
+    Parked,
     /// Another place that is not replicated, such as [`KEPT`].
     Private,
     /// The bricks know no path, or only an outdated one.
@@ -93,6 +95,9 @@ impl Volumes<'_> {
         let mut location = Location::Unknown;
         for name in path {
             let entry = (inode.gfid, name);
+            if entry.0 == ROOT && entry.1 == PARKED {
+                return Ok(Location::Parked);
+            }
             if is_private(&entry) {
                 return Ok(Location::Private);
             }

@@ -226,16 +226,26 @@ impl Replicator {
     /// read again.
     pub async fn apply(&mut self, round: Round<'_>, work: Work) -> Result<Pace, Fault> {
         let outcome = self.run(round, work).await;
-        self.report.failure = match self.backlog.failure() {
-            Some(failure) => Some(round.volumes.explain(failure).await),
-            None => None,
-        };
-        match outcome {
-            Err(Fault::TooManyFailures(_)) => {
-                Err(Fault::TooManyFailures(self.report.failure.clone().unwrap_or_default()))
-            }
-            outcome => outcome,
+        self.report.failure = self.explain_failure(round.volumes).await;
+        if cfg!(debug_assertions) && outcome.is_ok() {
+            self.check_invariants();
         }
+        outcome
+    }
+
+    async fn explain_failure(&self, volumes: Volumes<'_>) -> Option<String> {
+        Some(volumes.explain(self.backlog.failure()?).await)
+    }
+
+    /// Only a comparison ends a loss on either side, or mixed contents, so one must be running.
+    fn check_invariants(&self) {
+        let contents = self.stamper.contents();
+        let needs_comparison = self.lineage == Lineage::Broken || contents != Contents::Copied;
+        assert!(
+            !needs_comparison || self.backlog.is_crawling(),
+            "no comparison in {:?}, {contents:?}",
+            self.lineage
+        );
     }
 
     async fn run(&mut self, round: Round<'_>, work: Work) -> Result<Pace, Fault> {
@@ -254,18 +264,19 @@ impl Replicator {
             return Err(fault_at(volumes, ROOT, error).await);
         }
         if self.backlog.failures() > FAILED_MAX {
-            return Err(Fault::TooManyFailures(String::new()));
+            return Err(Fault::TooManyFailures(self.explain_failure(volumes).await.unwrap_or_default()));
         }
         if let Err(error) = self.backlog.apply_records(context, work.batch).await {
             return Err(fault_at(volumes, ROOT, error).await);
         }
         let continued = self.backlog.continue_work(context, work.read_until_s).await;
+        // On a small volume, the comparison that a sign has begun ends in the same round.
+        if let Some(since_s) = self.backlog.take_sign_of_loss() {
+            self.stamper.note_damage(since_s);
+        }
         if self.backlog.take_completed_comparison() {
             self.lineage = Lineage::Compared;
             self.stamper.note_compared();
-        }
-        if let Some(since_s) = self.backlog.take_sign_of_loss() {
-            self.stamper.note_damage(since_s);
         }
         let complete_s = match work.read_until_s {
             Some(read_until_s) if continued.is_ok() => self.backlog.complete_s(read_until_s),

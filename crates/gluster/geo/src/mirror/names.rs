@@ -65,13 +65,21 @@ impl Postponed {
     }
 }
 
+/// A name that must lead to another file.
+struct NewFile {
+    name: Name,
+    wanted: Found,
+    /// The file that has the name on the secondary.
+    old: Option<Gfid>,
+}
+
 /// The names that need a new inode.
 #[derive(Default)]
 struct Additions {
     /// Those that lead to a directory on either volume.
     directories: Vec<Name>,
-    /// The others by their files on the primary, each with the file that it replaces.
-    files: BTreeMap<Gfid, Vec<(Name, Found, Option<Gfid>)>>,
+    /// The others, by their files on the primary.
+    files: BTreeMap<Gfid, Vec<NewFile>>,
 }
 
 impl Mirror<'_> {
@@ -93,8 +101,8 @@ impl Mirror<'_> {
                 self.fail_name(&name.entry, error);
             }
         }
-        let add_file = async |names: &Vec<(Name, Found, Option<Gfid>)>| {
-            for (name, wanted, old) in names {
+        let add_file = async |names: &Vec<NewFile>| {
+            for NewFile { name, wanted, old } in names {
                 match old {
                     Some(_) => self.stage(&name.entry.1, wanted).await?,
                     None => self.mirror_name(&name.parent, &name.entry.1).await?,
@@ -103,7 +111,7 @@ impl Mirror<'_> {
             Ok(())
         };
         for (names, added) in self.each(additions.files.into_values(), add_file).await? {
-            for (name, (new, _), old) in names {
+            for NewFile { name, wanted: (new, _), old } in names {
                 match (added, old) {
                     (Err(error), _) => self.fail_name(&name.entry, error),
                     (Ok(()), Some(old)) => postponed.replacements.push(Replacement::new(name, old, new)),
@@ -133,7 +141,11 @@ impl Mirror<'_> {
         match meanings.wanted {
             _ if wanted == present => {}
             Some(_) if has_directory => additions.directories.push(name),
-            Some(file) => additions.files.entry(file.0.gfid).or_default().push((name, file, present)),
+            Some(file) => additions.files.entry(file.0.gfid).or_default().push(NewFile {
+                name,
+                wanted: file,
+                old: present,
+            }),
             None if has_directory => postponed.removals.entry(None).or_default().push(name),
             None => postponed.removals.entry(present).or_default().push(name),
         }

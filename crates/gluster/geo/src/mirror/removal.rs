@@ -30,6 +30,13 @@ fn is_directory(found: &Iatt) -> bool {
     FileType::from_raw_mode(found.mode).is_dir()
 }
 
+/// The first names of a directory.
+#[derive(Default)]
+struct Part {
+    files: BTreeMap<Gfid, Vec<Vec<u8>>>,
+    subdirectories: Vec<Vec<u8>>,
+}
+
 /// What has stayed in `.lockstep-geo-moving` although no record is outstanding.
 #[derive(Default)]
 pub struct Stranded {
@@ -135,7 +142,7 @@ impl Mirror<'_> {
         }
         // A file that the primary still has has been truncated, unless it is an unfinished copy there.
         if let Some(location) = self.locate_original(base).await?
-            && location != Location::Private
+            && !matches!(location, Location::Parked | Location::Private)
         {
             return Ok(false);
         }
@@ -162,12 +169,10 @@ impl Mirror<'_> {
         Ok(secondary.rmdir(caller, parent, name).await?)
     }
 
-    /// The first names of a directory: those of files by their gfids, and those of subdirectories.
-    async fn list_part(&self, directory: &Arc<Inode>) -> Result<(Vec<Vec<Vec<u8>>>, Vec<Vec<u8>>), Errno> {
+    async fn list_part(&self, directory: &Arc<Inode>) -> Result<Part, Errno> {
         let secondary = self.volumes.secondary;
         let listing = secondary.open_dir(Arc::clone(directory))?;
-        let mut files: BTreeMap<Gfid, Vec<Vec<u8>>> = BTreeMap::new();
-        let mut subdirectories = Vec::new();
+        let mut part = Part::default();
         let mut count = 0;
         let mut has_more = Ok(true);
         while has_more == Ok(true) && count < PART {
@@ -175,16 +180,16 @@ impl Mirror<'_> {
                 .read_dir(&Caller::default(), &listing, count as u64, |_, entry| {
                     count += 1;
                     if entry.kind != FileType::Directory.as_raw_mode() >> 12 {
-                        files.entry(entry.attributes.gfid).or_default().push(entry.name.clone());
+                        part.files.entry(entry.attributes.gfid).or_default().push(entry.name.clone());
                     } else if !matches!(&entry.name[..], b"." | b"..") {
-                        subdirectories.push(entry.name.clone());
+                        part.subdirectories.push(entry.name.clone());
                     }
                     true
                 })
                 .await;
         }
         secondary.close_dir(&listing).await;
-        has_more.map(|_| (files.into_values().collect(), subdirectories))
+        has_more.map(|_| part)
     }
 
     /// Passes the first names of a directory to `job`: different files side by side, directories in turn. Returns
@@ -203,9 +208,9 @@ impl Mirror<'_> {
             }
             Ok(is_any)
         };
-        let (files, subdirectories) = self.list_part(directory).await?;
+        let Part { files, subdirectories } = self.list_part(directory).await?;
         let mut is_any = false;
-        for (_, outcome) in self.each(files, &in_turn).await? {
+        for (_, outcome) in self.each(files.into_values(), &in_turn).await? {
             is_any |= outcome?;
         }
         Ok(in_turn(&subdirectories).await? || is_any)
@@ -262,6 +267,7 @@ impl Mirror<'_> {
         }
         Ok(match self.locate_original(found.gfid).await? {
             None | Some(Location::Trash) => Some(Elsewhere::Nowhere),
+            Some(Location::Parked) => Some(Elsewhere::Waiting),
             Some(Location::Private) => Some(Elsewhere::Hidden),
             Some(Location::Public(entry)) => {
                 stranded.borrow_mut().names.insert(entry);
