@@ -14,6 +14,9 @@ use crate::{Segments, changelog, journal};
 
 const VERSION: u32 = 1;
 
+/// Far more than a cursor's JSON takes.
+const CURSOR_BYTES_MAX: u64 = 64 << 10;
+
 /// How old a change can be when a brick writes its record.
 const FLUSH_DELAY_S: u64 = 1;
 
@@ -106,7 +109,7 @@ fn cursor_path(brick: &Path, session: Uuid) -> PathBuf {
 }
 
 fn read_cursor(path: &Path) -> io::Result<Cursor> {
-    let cursor: Cursor = serde_json::from_slice(&fs::read(path)?)?;
+    let cursor: Cursor = serde_json::from_slice(&journal::read_part(path, 0, CURSOR_BYTES_MAX)?)?;
     if cursor.version != VERSION {
         let why = format!("it has version {}, not {VERSION}", cursor.version);
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));

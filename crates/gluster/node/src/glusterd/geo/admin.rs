@@ -129,9 +129,10 @@ impl GeoAdmin {
         let volfile =
             self.volfiles.client_volfile(pool, &volume.name, true).context("the primary has no volfile");
         let link = volfile.and_then(|volfile| {
-            let login =
-                Login::open(&self.local.settings, session, &session.secondary.host, Identity::Session)?;
-            Link::unchecked(&login, session, &volfile)
+            gateways::try_each(session, &session.gateways, |gateway| {
+                let login = Login::open(&self.local.settings, session, gateway, Identity::Session)?;
+                Link::unchecked(&login, session, &volfile)
+            })
         });
         claims::release(link, volume, session)
     }
@@ -167,14 +168,14 @@ impl GeoAdmin {
             self.volfiles.client_volfile(pool, &volume.name, true).context("the primary has no volfile")?;
         let settings = &self.local.settings;
         let may_confine = pool.protocol() >= RELAY_PROTOCOL;
-        let preparation =
-            pushes_keys.then(|| Preparation::begin(settings, &session, may_confine)).transpose()?;
+        let known = existing.map_or(&[][..], |old| &old.gateways);
+        let begin = |gateway: &str| Preparation::begin(settings, &session, gateway, may_confine);
+        let preparation = pushes_keys.then(|| gateways::try_each(&session, known, begin)).transpose()?;
         let opened = match &preparation {
             Some(preparation) => preparation.open_link(&session, &volfile),
-            None => {
-                let known = existing.map_or(&[][..], |old| &old.gateways);
-                gateways::open_any(settings, &session, known, &volfile)
-            }
+            None => gateways::try_each(&session, known, |gateway| {
+                Link::open(settings, &session, gateway, &volfile)
+            }),
         };
         let link = opened.context("Unable to fetch secondary volume details")?;
         session.secondary_id =
@@ -197,16 +198,25 @@ impl GeoAdmin {
         ensure!(force || !verifies || objections.is_empty(), "{}", objections.join("\n"));
         let mut remark = None;
         self.proposer.check_majority(pool)?;
+        let explain = |error: anyhow::Error| -> anyhow::Error {
+            let failure = Refusal(format!("{error:#}"));
+            if pushes_keys && !outcome::is_unknown(&failure) {
+                let done = format!("{} may have the keys and be read-only now", session.secondary);
+                outcome::partial(done, &failure).into()
+            } else {
+                error
+            }
+        };
         if let Some(preparation) = &preparation {
-            remark = preparation.complete(&session)?;
+            remark = preparation.complete(&session).map_err(explain)?;
         }
-        claims::claim(&link, volume, &session)?;
+        claims::claim(&link, volume, &session).map_err(explain)?;
         if let Err(refusal) = self.proposer.commit(change(&session)) {
             if existing.is_none() && !outcome::is_unknown(&refusal) {
                 // The refusal matters more than a claim that stays.
                 let _ = claims::release(Ok(link), volume, &session);
             }
-            return Err(refusal.into());
+            return Err(explain(refusal.into()));
         }
         if let Some(change) = gateways::update(&self.local.pool(), session.id, &link.sites.secondary.hosts) {
             // The session records its gateways too, once it runs.

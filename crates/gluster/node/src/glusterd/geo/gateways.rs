@@ -12,7 +12,6 @@ use uuid::Uuid;
 
 use super::link::Link;
 use super::supervisor::GeoSupervisor;
-use crate::glusterd::settings::Settings;
 
 /// The secondary's volfile names the gateways, and must not decide the size of the Raft log.
 const GATEWAYS_MAX: usize = 64;
@@ -80,17 +79,16 @@ fn summary<'a>(failures: impl Iterator<Item = &'a String>) -> anyhow::Error {
     anyhow!(failures.take(REPORTED_MAX).cloned().collect::<Vec<_>>().join("; "))
 }
 
-/// Opens a link through the first gateway that works, to whichever volume now has the secondary's name.
-pub fn open_any(
-    settings: &Settings,
+/// For a command: tries the host in the session's name and then the `known` gateways, until `open` succeeds.
+pub fn try_each<T>(
     session: &Session,
     known: &[String],
-    volfile: &str,
-) -> anyhow::Result<Link> {
+    open: impl Fn(&str) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let mut failures = Vec::new();
     for gateway in candidates(session, known).into_iter().take(REPORTED_MAX) {
-        match Link::open(settings, session, gateway, volfile) {
-            Ok(link) => return Ok(link),
+        match open(gateway) {
+            Ok(opened) => return Ok(opened),
             Err(error) => failures.push(format!("{error:#}")),
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! They skip a server that is down, and say so. A site that has lost a server must still be able to begin a session.
 
-use anyhow::{Context, bail};
+use anyhow::Context;
+use gluster_api::{Refusal, outcome};
 use gluster_engine::pool::Pool;
 
 use super::participant::{GeoReply, GeoRequest};
@@ -97,10 +98,11 @@ impl KeyCommands<'_> {
             }
         }
         if !failures.is_empty() {
-            if !replies.is_empty() {
-                failures.push("Other servers have carried the command out. It can be repeated".to_owned());
+            let failure = Refusal(failures.join("\n"));
+            if replies.is_empty() {
+                return Err(failure.into());
             }
-            bail!("{}", failures.join("\n"));
+            return Err(outcome::partial("the other servers have carried it out", &failure).into());
         }
         let remark = (!silent.is_empty()).then(|| {
             format!(

@@ -41,7 +41,12 @@ fn find_switched_on<'a>(info: &'a str, keys: &[&str]) -> Option<&'a str> {
 
 impl<'a> Preparation<'a> {
     /// Logs in, and changes nothing yet.
-    pub fn begin(settings: &'a Settings, session: &Session, may_confine: bool) -> anyhow::Result<Self> {
+    pub fn begin(
+        settings: &'a Settings,
+        session: &Session,
+        gateway: &str,
+        may_confine: bool,
+    ) -> anyhow::Result<Self> {
         let common = settings.directory.join(DIRECTORY).join(keys::COMMON_FILE);
         ensure!(
             common.exists(),
@@ -49,7 +54,7 @@ impl<'a> Preparation<'a> {
             common.display()
         );
         let keys = keys::read(&common)?;
-        let login = Login::open(settings, session, &session.secondary.host, Identity::Administrator)?;
+        let login = Login::open(settings, session, gateway, Identity::Administrator)?;
         let relay = tunnel::probe(&login);
         Ok(Self { settings, login, keys, relay, may_confine })
     }

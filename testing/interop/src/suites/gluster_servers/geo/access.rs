@@ -191,6 +191,8 @@ pub fn lost_gateway() -> anyhow::Result<()> {
     pool.wait_for(OTHER_NEAR, is_joined)?;
     pool.run(OTHER_NEAR, &format!("{SESSION} start"))?;
     check_arrival(&pool, OTHER_NEAR, OTHER_FAR, "first")?;
+    let deleted = pool.run(OTHER_NEAR, &format!("{SESSION} stop && {SESSION} delete 2>&1"))?;
+    ensure!(!deleted.contains("has not been told"), "{deleted}");
     let keys = "geo-replication/v_s_common_secret.pem.pub";
     let commands = format!(
         "set -e; gluster system:: execute gsec_create; gluster system:: execute add_secret_pub root {keys}"
