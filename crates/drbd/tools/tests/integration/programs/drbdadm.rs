@@ -263,3 +263,38 @@ fn adjust_removes_unconfigured_minors_and_changes_addresses() {
         fixture.with_daemon(daemon, || assert_eq!(fixture.run(&["--skip-net", "adjust", "r0"]).0, 0));
     assert_eq!(names(&commands), expected[..4]);
 }
+
+#[test]
+fn a_command_without_a_reply_has_an_unknown_outcome() {
+    let fixture = Fixture::new();
+    let server = control::Server::bind(&fixture.path("drbd/control.sock")).unwrap();
+    // The daemon's thread dies with the command, which closes the connection.
+    std::thread::spawn(move || {
+        server.serve(|_, command: Command| -> Response { panic!("dies in {command:?}") })
+    });
+    let (status, _, stderr) = fixture.run(&["primary", "r0"]);
+    assert_eq!(status, 20, "{stderr}");
+    assert!(stderr.contains("the outcome is unknown") && stderr.contains("`drbdadm status`"), "{stderr}");
+}
+
+#[test]
+fn a_failure_on_one_volume_names_the_changes_to_the_others() {
+    let fixture = Fixture::new();
+    let path = fixture.path("drbd.conf");
+    let text = std::fs::read_to_string(&path).unwrap();
+    let volume = |number: u32| {
+        format!("volume {number} {{ device minor {number}; disk /dev/d{number}; meta-disk internal; }}")
+    };
+    let node = text.split("  on ").nth(1).and_then(|rest| rest.split(' ').next()).unwrap();
+    let hosts = format!("on {node} {{ address 127.0.0.1:7788; }} on elsewhere {{ address 127.0.0.1:7789; }}");
+    std::fs::write(&path, format!("resource r0 {{ {} {} {hosts} }}", volume(0), volume(1))).unwrap();
+    let refuses_second = |command: &Command| match command {
+        Command::Primary { minor: 1, .. } => Response::Refused(Refusal { code: -2, detail: String::new() }),
+        _ => done(),
+    };
+    fixture.with_daemon(refuses_second, || {
+        let (status, _, stderr) = fixture.run(&["primary", "r0"]);
+        assert_eq!(status, 17, "{stderr}");
+        assert!(stderr.ends_with("primary 0' had succeeded before, and is not undone\n"), "{stderr}");
+    });
+}
