@@ -1,6 +1,7 @@
 //! What a drill does, apart from the details that depend on the state of its servers.
 
 use fastrand::Rng;
+use xxhash_rust::xxh64::xxh64;
 
 use super::subject::{Fault, Kind};
 
@@ -45,9 +46,10 @@ impl Recipe {
     /// The drill of a seed. Consecutive seeds take turns among the kinds of storage.
     pub fn draw(seed: u64) -> Self {
         let kind = Kind::ALL[(seed % Kind::ALL.len() as u64) as usize];
-        let mut rng = Rng::with_seed(seed);
+        // The generator's first numbers are alike for neighbouring seeds, unless those are hashed.
+        let mut rng = Rng::with_seed(xxh64(&seed.to_le_bytes(), 0));
         let episodes = (0..EPISODES).map(|_| Episode::draw(kind, &mut rng)).collect();
-        Self { name: format!("{kind}-{seed}"), is_quick: true, kind, seed, episodes }
+        Self { name: format!("{kind}-{seed}"), is_quick: true, kind, seed: rng.u64(..), episodes }
     }
 }
 
