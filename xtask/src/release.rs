@@ -12,6 +12,7 @@ use crate::process;
 pub const RELEASES: &[Release] = &[
     Release { version: "0.1.0", commit: "0432d6f979e8b5a34c03da1da2367af9d1e05844" },
     Release { version: "0.2.0", commit: "88b32ef2e186434d6a8c77a0fec58ffbda485a8b" },
+    Release { version: "0.3.0", commit: "2e9bbe61c1d322c48bd754f1448062152864cce0" },
 ];
 
 /// Cargo settings that speed up building an earlier Lockstep release for the compatibility tests. That build
