@@ -30,8 +30,8 @@ const SURVEY_ATTEMPTS: usize = 3;
 /// How long a proposal that was stuck in a stall gets to take effect.
 const AFTER_STALL: Duration = Duration::from_secs(5);
 
-/// The words with which a command admits that its outcome is unknown.
-const DOUBT: &str = "(?i)may (still|yet)|unknown whether|outcome is unknown";
+/// The words with which a command admits that its outcome is unknown or partial.
+const DOUBT: &str = "unknown whether|only in part";
 
 /// Runs a drill in a lab of its own. Returns a summary, or an error with every step and its answer.
 pub fn run(recipe: &Recipe) -> anyhow::Result<String> {
