@@ -29,7 +29,8 @@ const RELOCK_TIME: Duration = Duration::from_secs(5);
 /// Covers the calls that were sent at the end of a term, and clocks that run at different rates.
 const TERM_MARGIN: Duration = Duration::from_secs(2);
 
-/// A record of this table has the two halves of the directory's gfid, and the generation.
+/// A record of this table has the generation and the two halves of the directory's gfid. Its first word must not be 0,
+/// as that of the root's gfid is.
 pub(super) type StoredHold = Table<3>;
 
 /// A mount's hold on its directory, which is released on drop.
@@ -80,7 +81,7 @@ fn acquire(exclusion: &mut Exclusion, volume: &Volume) -> Result<HolderRecord, D
     }
     // The time puts this record above one that a failed attempt has left on a brick that is down now.
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let own = own_record(found.as_ref().map_or(0, |record| record.generation.saturating_add(1)).max(now_s));
+    let own = own_record(found.as_ref().map_or(1, |record| record.generation.saturating_add(1)).max(now_s));
     block_on(exclusion.store(volume, &own)).map_err(unusable)?;
     if let Some(host) = found.and_then(|record| record.host) {
         tracing::info!("taking the directory over from {host}, which has not released it");
@@ -100,7 +101,7 @@ impl ExclusiveHold {
         let connections = mount.for_separate_mount().map_err(DaemonError::Threads)?;
         let (volume, _) = volfile.build_promptly(&connections)?;
         let inherited = stored.iter().next();
-        let (exclusion, own) = if let Some((_, [high, low, generation])) = inherited {
+        let (exclusion, own) = if let Some((_, [generation, high, low])) = inherited {
             (Exclusion::new(uuid::Uuid::from_u64_pair(high, low).into_bytes()), own_record(generation))
         } else {
             let absent = |errno| match connections.describe_disconnected() {
@@ -111,7 +112,7 @@ impl ExclusiveHold {
             let mut exclusion = Exclusion::new(directory);
             let own = acquire(&mut exclusion, &volume)?;
             let (high, low) = uuid::Uuid::from_bytes(directory).as_u64_pair();
-            stored.insert([high, low, own.generation]);
+            stored.insert([own.generation, high, low]);
             (exclusion, own)
         };
         let keeper = Arc::new(Keeper {
