@@ -22,7 +22,7 @@ const WINDOW: usize = 4;
 /// A run of zeros this long becomes a hole.
 const HOLE_BYTES: usize = 64 << 10;
 
-/// How much of a range is compared first.
+/// How much of a file is compared first.
 const PROBE_BYTES: u64 = 4 << 10;
 
 /// What an inode of the secondary is made equal to.
@@ -70,18 +70,19 @@ fn blocks(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         .take_while(|it| !it.is_empty())
 }
 
-impl Transfer<'_> {
-    /// The end of the hole at `start`, as far as it is known.
-    async fn next_data(&self, start: u64, has_holes: bool) -> u64 {
-        if !has_holes {
-            return start;
-        }
-        match self.source.seek(&Caller::default(), self.from, start, false).await {
-            Err(Errno::NXIO) => u64::MAX,
-            data => data.unwrap_or(start).max(start),
-        }
-    }
+const fn has_holes(file: &Iatt) -> bool {
+    file.blocks.saturating_mul(512) < file.size
+}
 
+/// The end of the hole at `start`, as far as it is known.
+async fn next_data(volume: &FileSystem, file: &Handle, start: u64) -> u64 {
+    match volume.seek(&Caller::default(), file, start, false).await {
+        Err(Errno::NXIO) => u64::MAX,
+        data => data.unwrap_or(start).max(start),
+    }
+}
+
+impl Transfer<'_> {
     async fn copy_sparse(&self, range: Range<u64>) -> Result<()> {
         let seek = async |offset: u64, finds_hole: bool| match self
             .source
@@ -181,7 +182,7 @@ impl Mirror<'_> {
         let from = original.open().await.during(read_step)?;
         let transfer =
             Transfer { mirror: self, source: original.volume, from: &from, to, old_size: found.size };
-        let has_holes = model.blocks.saturating_mul(512) < model.size;
+        let has_holes = has_holes(model);
         let durable_bytes = self.options.durable_bytes.max(1);
         let copy = async |range: Range<u64>| {
             if has_holes { transfer.copy_sparse(range).await } else { transfer.copy_dense(range).await }
@@ -190,7 +191,11 @@ impl Mirror<'_> {
             let mut unsynced_bytes = 0;
             for mut range in changes.up_to(model.size) {
                 while !range.is_empty() {
-                    let data = transfer.next_data(range.start, has_holes).await.min(range.end);
+                    let data = if has_holes {
+                        next_data(original.volume, &from, range.start).await.min(range.end)
+                    } else {
+                        range.start
+                    };
                     let end = data.saturating_add(durable_bytes - unsynced_bytes).min(range.end);
                     copy(std::mem::replace(&mut range.start, end)..end).await?;
                     unsynced_bytes += end - data;
@@ -230,16 +235,25 @@ impl Mirror<'_> {
     ) -> Result<bool> {
         let secondary = self.volumes.secondary;
         let compare = async |from: &Handle, to: &Handle| {
-            for range in changes.up_to(found.size) {
-                // Most rewritten files differ at their beginning.
-                let probe_end = range.end.min(range.start.saturating_add(PROBE_BYTES));
-                for block in blocks(range.start..probe_end).chain(blocks(probe_end..range.end)) {
+            // Most rewritten files differ at their beginning.
+            let mut block_bytes = PROBE_BYTES;
+            for mut range in changes.up_to(found.size) {
+                loop {
                     self.watch.check().await?;
-                    if self.read_block(original.volume, from, &block).await?
-                        != self.read_block(secondary, to, &block).await?
-                    {
+                    if has_holes(&original.attributes) && has_holes(found) {
+                        let data = next_data(original.volume, from, range.start).await;
+                        range.start = data.min(next_data(secondary, to, range.start).await);
+                    }
+                    if range.is_empty() {
+                        break;
+                    }
+                    let block = range.start..range.end.min(range.start.saturating_add(block_bytes));
+                    let wanted = self.read_block(original.volume, from, &block).await?;
+                    if wanted != self.read_block(secondary, to, &block).await? {
                         return Ok(true);
                     }
+                    range.start = block.end;
+                    block_bytes = BLOCK_BYTES;
                 }
             }
             Ok(false)

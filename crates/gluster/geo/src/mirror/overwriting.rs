@@ -28,12 +28,11 @@ const SMALL_BYTES: u64 = 1 << 20;
 /// A larger file gets one if at least this part of it is sent anyway.
 const SHARE_MIN: u64 = 4;
 
-/// A name that a stand-in holds for a parked file.
+/// The name that a stand-in holds while its file is parked.
 pub struct StandIn {
     file: Gfid,
     parent: Arc<Inode>,
     name: Vec<u8>,
-    parking: Arc<Inode>,
 }
 
 /// Whether a file's last change was a write. A session sets the mtime afterwards, which advances the ctime.
@@ -107,8 +106,11 @@ impl Mirror<'_> {
             ContentsVerdict::Keep => true,
             ContentsVerdict::Overwrite => false,
         };
-        let has_stand_in = self.deserves_stand_in(model, found, changes);
-        if (is_kept || has_stand_in) && !is_shortened && !self.differs(original, copy, changes).await? {
+        let mut stand_in = None;
+        if self.deserves_stand_in(model, found, changes) {
+            stand_in = self.plan_stand_in(original).await?;
+        }
+        if (is_kept || stand_in.is_some()) && !is_shortened && !self.differs(original, copy, changes).await? {
             *changes = Changes { ranges: Vec::new(), rest: found.size };
             self.witness(found.gfid, is_kept);
             return Ok(None);
@@ -117,7 +119,10 @@ impl Mirror<'_> {
             self.keep_version(copy).await.during(Step::KeepVersion)?;
         }
         self.witness(found.gfid, is_kept);
-        if has_stand_in { self.put_stand_in(original, &copy.0).await.during(Step::Replace) } else { Ok(None) }
+        if let Some(stand_in) = &stand_in {
+            self.put_stand_in(stand_in, original, &copy.0).await.during(Step::Replace)?;
+        }
+        Ok(stand_in)
     }
 
     /// Makes a whole copy with a gfid of its own in `.lockstep-geo-moving`. Returns the copy and its name there.
@@ -157,8 +162,9 @@ impl Mirror<'_> {
     }
 
     /// Returns `None` if the file has no name that a stand-in could hold.
-    async fn put_stand_in(&self, original: &Original<'_>, file: &Arc<Inode>) -> Result<Option<StandIn>> {
+    async fn plan_stand_in(&self, original: &Original<'_>) -> Result<Option<StandIn>> {
         let volumes = self.volumes;
+        let file = original.inode.gfid;
         let Location::Public((parent, name)) = volumes.locate(volumes.primary, &original.inode).await? else {
             return Ok(None);
         };
@@ -166,28 +172,34 @@ impl Mirror<'_> {
             return Ok(None);
         }
         let Some(parent) = volumes.find(volumes.secondary, parent).await? else { return Ok(None) };
-        if volumes.lookup(volumes.secondary, &parent, &name).await?.is_none_or(|(it, _)| it.gfid != file.gfid)
-        {
-            return Ok(None);
-        }
+        let present = volumes.lookup(volumes.secondary, &parent, &name).await?;
+        let has_name = present.is_some_and(|(inode, _)| inode.gfid == file);
+        Ok(has_name.then_some(StandIn { file, parent, name }))
+    }
+
+    async fn put_stand_in(
+        &self,
+        stand_in: &StandIn,
+        original: &Original<'_>,
+        file: &Arc<Inode>,
+    ) -> Result<()> {
+        let secondary = self.volumes.secondary;
+        let StandIn { parent, name, .. } = stand_in;
         let parking = self.aside_directory(Aside::Parked).await?;
         let (_, parked_name) = self.duplicate(original, &parking).await?;
         self.watch.check().await?;
         self.touch(parent.gfid);
-        self.link_aside(Aside::Parked, file, &name).await?;
+        self.link_aside(Aside::Parked, file, name).await?;
         // The parked file is what tells a later round that the name has a stand-in.
-        volumes.secondary.sync_directory(&parking).await?;
-        volumes.secondary.rename(&Caller::default(), (&parking, &parked_name), (&parent, &name)).await?;
-        volumes.secondary.sync_directory(&parent).await?;
-        Ok(Some(StandIn { file: file.gfid, parent, name, parking }))
+        secondary.sync_directory(&parking).await?;
+        secondary.rename(&Caller::default(), (&parking, &parked_name), (parent, name)).await?;
+        Ok(secondary.sync_directory(parent).await?)
     }
 
     /// Gives the name back to the file, which must be whole again.
-    pub(super) async fn dismiss(
-        &self,
-        StandIn { file, parent, name, parking }: StandIn,
-    ) -> Result<(), Errno> {
+    pub(super) async fn dismiss(&self, StandIn { file, parent, name }: StandIn) -> Result<(), Errno> {
         self.watch.check().await?;
+        let parking = self.aside_directory(Aside::Parked).await?;
         let parked_name = aside_name(file, &name);
         self.volumes.secondary.rename(&Caller::default(), (&parking, &parked_name), (&parent, &name)).await
     }
