@@ -156,7 +156,7 @@ pub enum SessionAction {
 #[serde(rename_all = "kebab-case")]
 pub enum GeoCommand {
     Status,
-    /// Describes those volumes of this pool that have been secondaries, or only the named one.
+    /// Describes the named volume as a secondary, or else all secondaries of other pools.
     Copies {
         volume: Option<String>,
     },

@@ -45,11 +45,7 @@ impl GeoAdmin {
         let remark = match command {
             GeoCommand::Status => return Ok(Response::Sessions(self.sessions(&pool))),
             GeoCommand::Copies { volume } => {
-                let named =
-                    pool.volumes.iter().filter(|it| volume.as_ref().is_none_or(|name| it.name == *name));
-                return Ok(Response::Copies(
-                    named.filter_map(|it| claims::describe(&self.servers, it)).collect(),
-                ));
+                return Ok(Response::Copies(claims::copies(&self.servers, &pool, volume.as_deref())));
             }
             GeoCommand::Create { primary, secondary, ssh_port, pushes_keys, verifies, force } => {
                 let secondary = Secondary::parse(&secondary.to_string())

@@ -6,6 +6,7 @@ use anyhow::{Context, anyhow};
 use gluster_api::Volume;
 use gluster_api::geo::{CopyStatus, Session};
 use gluster_client::Errno;
+use gluster_engine::pool::Pool;
 use gluster_geo::{BrickStamp, Claim, Primary, Stamp, Stamps};
 use uuid::Uuid;
 
@@ -64,8 +65,22 @@ pub fn release(link: anyhow::Result<Link>, volume: &Volume, session: &Session) -
     ))
 }
 
+/// Describes the named volume if it has been a secondary, or else all that have been the secondaries of other pools.
+pub fn copies(servers: &Servers, pool: &Pool, name: Option<&str>) -> Vec<CopyStatus> {
+    let is_of_this_pool = |copy: &CopyStatus| {
+        let host = copy.primary.rsplit_once("::").map(|(host, _)| host);
+        pool.volumes.iter().flat_map(|volume| &volume.bricks).any(|brick| Some(brick.host.as_str()) == host)
+    };
+    let volumes = pool.volumes.iter().filter(|volume| name.is_none_or(|name| volume.name == name));
+    let mut copies: Vec<CopyStatus> = volumes.filter_map(|volume| describe(servers, volume)).collect();
+    if name.is_none() {
+        copies.retain(|copy| !is_of_this_pool(copy));
+    }
+    copies
+}
+
 /// Describes a volume of this pool from its bricks' disks, if it has been a secondary. It need not be started.
-pub fn describe(servers: &Servers, volume: &Volume) -> Option<CopyStatus> {
+fn describe(servers: &Servers, volume: &Volume) -> Option<CopyStatus> {
     let hosts: BTreeSet<Uuid> = volume.bricks.iter().map(|brick| brick.server).collect();
     let request = |_| PeerRequest::Geo(GeoRequest::Stamps { volume: volume.name.clone() });
     let mut bricks: BTreeMap<usize, BrickStamp> = BTreeMap::new();
