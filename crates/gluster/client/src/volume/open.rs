@@ -42,7 +42,13 @@ impl Descriptors<'_> {
                 set.healer().refuse_split_brain(&inode).await?;
             }
             let connected = self.subvolumes[at].snapshot_connections();
-            let fds = self.open_on_all(opener, at, &inode, flags).await?;
+            let fds = match self.open_on_all(opener, at, &inode, flags).await {
+                // The volume squashes root.
+                Err(Errno::ACCES) if opener.uid != caller.uid => {
+                    Box::pin(self.open_on_all(caller, at, &inode, flags)).await?
+                }
+                fds => fds?,
+            };
             Ok(((Fds::new(at, fds), connected), None))
         };
         let (fds, connected) = match self.volume.migrations().follow(&inode, open).await {

@@ -142,6 +142,12 @@ impl Handler {
         with_groups(request, self.groups.get(process(request)).unwrap_or_default())
     }
 
+    /// The credentials in /proc of a caller that the kernel does not name. A volume that squashes root needs them.
+    pub(super) fn unnamed_sender(&self, request: &Request<'_>) -> Option<Caller<'static>> {
+        let sender = (request.uid == UNNAMED).then(|| Process::find(request.pid))?;
+        Some(as_caller(sender, self.groups.get(sender).unwrap_or_default()))
+    }
+
     /// Executes a request, and repeats it if the bricks refuse it only for lack of credentials that the caller has.
     pub(super) async fn execute_for_caller(&self, request: &Request<'_>, pending: &PendingReply) -> Outcome {
         let groups = match self.groups.get(process(request)) {
@@ -159,11 +165,7 @@ impl Handler {
         }
         let repeat = async {
             let fuller = match (request.operation, self.groups.reread(process(request))) {
-                // The volume squashes root.
-                _ if request.uid == UNNAMED => {
-                    let sender = Process::find(request.pid);
-                    as_caller(sender, self.groups.get(sender).unwrap_or_default())
-                }
+                _ if let Some(sender) = self.unnamed_sender(request) => sender,
                 // The right to list was checked when the directory was opened, perhaps by another user.
                 (Operation::Readdir(_) | Operation::Readdirplus(_), _) => Caller::default(),
                 (_, Some(groups)) => with_groups(request, groups),

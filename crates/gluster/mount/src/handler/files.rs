@@ -75,7 +75,7 @@ impl Handler {
         admission: &mut Admission<'_>,
     ) {
         self.cached_reads.read_begins(call.request().node, read.read_flags);
-        let caller = self.caller(&call.request());
+        let mut caller = self.caller(&call.request());
         let done = loop {
             let done = match self.file(read.fh).await {
                 Ok(file) => file
@@ -85,6 +85,13 @@ impl Handler {
                     .map_err(to_fuse_errno),
                 Err(errno) => Err(errno),
             };
+            if matches!(done, Err(Errno::ACCESS))
+                && caller.uid == 0
+                && let Some(sender) = self.unnamed_sender(&call.request()).filter(|sender| sender.uid != 0)
+            {
+                caller = sender;
+                continue;
+            }
             if !matches!(done, Err(Errno::NOTCONN))
                 || !Box::pin(self.pause_for_retry(&call.request(), admission)).await
             {

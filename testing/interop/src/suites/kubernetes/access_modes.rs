@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use gluster_csi::messages::{CreateVolumeRequest, MountVolume, PublishRequest, mode};
 use tonic::Code;
 
-use super::calls::{QUOTA, refused};
-use super::plugins::{MIB, Plugins, Pool, capability, creation, publication};
+use super::calls::refused;
+use super::plugins::{MIB, Plugins, Pool, capability, creation, map, publication};
 
 const ONCE: i32 = mode::SINGLE_NODE_MULTI_WRITER;
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -44,8 +44,9 @@ fn in_mode(mode: i32, id: &str, target: &str) -> PublishRequest {
 
 fn create(plugins: &Plugins, volume: &str, name: &str, modes: &[i32]) -> String {
     let volume_capabilities = modes.iter().map(|mode| capability(*mode, MountVolume::default())).collect();
+    let parameters = map(&[("volume", volume), ("quota", "false")]);
     plugins
-        .create(CreateVolumeRequest { volume_capabilities, ..creation(volume, name, 8 * MIB) })
+        .create(CreateVolumeRequest { volume_capabilities, parameters, ..creation(volume, name, 8 * MIB) })
         .unwrap()
         .volume_id
 }
@@ -58,8 +59,8 @@ fn assert_excluded(plugins: &Plugins, id: &str, holder: &str) {
 
 pub fn one_node(pool: Pool) {
     let [mut first, second] = Plugins::start_two(pool);
-    first.add_volume("data", "replica 3", 3, &[QUOTA, "set @ network.ping-timeout 5"]);
-    first.add_volume("fragments", "disperse 3", 3, &[QUOTA]);
+    first.add_volume("data", "replica 3", 3, &["set @ network.ping-timeout 5"]);
+    first.add_volume("fragments", "disperse 3", 3, &[]);
     handover(&first, &second, "fragments");
     let id = handover(&first, &second, "data");
     first.publish(in_mode(ONCE, &id, "a")).unwrap();
@@ -121,10 +122,24 @@ fn takeover(first: &Plugins, second: &Plugins, id: &str) {
     first.publish(in_mode(ONCE, id, "a")).unwrap();
 }
 
+/// A node that is admitted only to the directory, and a mount outside Kubernetes, take part in the same exclusion.
+fn confined_node(first: &Plugins, second: &Plugins) {
+    let id = create(first, "data", "f", &[ONCE]);
+    first.pool().run("gluster volume set data auth.allow '/(10.1.0.2|10.1.0.3),/claims/f(10.1.0.4)'");
+    let volume_context = map(&[("mountDirectory", "true")]);
+    second.publish(PublishRequest { volume_context, ..in_mode(ONCE, &id, "f") }).unwrap();
+    second.node().run("echo confined > /mnt/f/file");
+    let mount = "mkdir -p /srv/f; mount -t glusterfs -o exclusive pool:/data/claims/f /srv/f 2>&1";
+    first.node().prints(32, mount, &["the directory is mounted exclusively on rival"]);
+    second.unpublish("f").unwrap();
+    first.node().run(&format!("{mount}; grep confined /srv/f/file; umount /srv/f"));
+    first.pool().run("gluster volume reset data auth.allow");
+}
+
 /// The kubelet sends only the first of a claim's modes.
 pub fn several_modes_and_users() {
     let [first, second] = &Plugins::start_two(Pool::Lockstep);
-    first.add_volume("data", "", 1, &[QUOTA]);
+    first.add_volume("data", "", 1, &[]);
     for (name, leading) in [("b", mode::MULTI_NODE_READER_ONLY), ("c", ONCE)] {
         let id = create(first, "data", name, &[leading, mode::MULTI_NODE_MULTI_WRITER]);
         for plugins in [first, second] {
@@ -144,7 +159,12 @@ pub fn several_modes_and_users() {
     };
     first.node().prints(1, &as_user(6, "cat /mnt/a/d/g"), &["Permission denied"]);
     first.node().prints(32, &as_user(5, "mount.glusterfs --upgrade /mnt/a"), &["Operation not permitted"]);
+    first.publish(in_mode(ONCE, "data", "whole")).unwrap();
+    assert_excluded(second, "data", "node");
+    first.unpublish("whole").unwrap();
+    confined_node(first, second);
     first.pool().run("gluster volume set data server.root-squash on");
+    first.node().wait("! chown 7 /mnt/a");
     first.node().wait(&as_user(
         5,
         "sh -ec 'cd /mnt/a/d; echo 3 >> g; chmod 400 g; mv g h; cat h; mv h g; chmod 600 g'",
