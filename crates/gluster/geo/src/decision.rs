@@ -44,7 +44,7 @@ pub enum Proof {
     None,
     /// The directory has changed in a time for which records are missing.
     Circumstantial,
-    /// A record names it.
+    /// A record names it, or it is a shard beyond the end of its file.
     Recorded,
     /// A record names it, and the present comparison has copied the inode from the primary.
     Witnessed,

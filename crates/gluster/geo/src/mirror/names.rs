@@ -286,7 +286,7 @@ impl Mirror<'_> {
                 Some(_) if old.0.is_directory() => Occasion::TreeReplaced,
                 Some(_) => Occasion::FileReplaced,
             };
-            let proof = self.proof(parent, &old.1).await?;
+            let proof = self.proof(parent, name, &old.1).await?;
             self.evict(&parent.secondary, name, old, occasion, proof).await?;
         }
         let Some((original, model)) = &meanings.wanted else { return Ok(()) };

@@ -64,7 +64,10 @@ impl Mirror<'_> {
                 State::PrimaryLost => !was_last_written(found),
                 _ => !was_last_written(found) && mtime(found) > ctime(model),
             };
-        let is_longer = mtime(found) == mtime(model) && found.size > model.size;
+        // An application's truncation shows in the mtime of a sharded file's base, and need not in that of a shard.
+        let is_wary = matches!(self.situation.state, State::Mixed | State::PrimaryLost);
+        let is_longer =
+            mtime(found) == mtime(model) && found.size > model.size && (is_wary || !self.options.has_shards);
         let changed_s = (found.ctime.max(0) as u64).saturating_add(self.options.clock_skew_s);
         // Contents that differ although the mtimes agree may be damaged on either side.
         let is_superseded = mtime(model) > mtime(found);

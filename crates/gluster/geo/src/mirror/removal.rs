@@ -48,11 +48,26 @@ pub struct Stranded {
 
 impl Mirror<'_> {
     /// The evidence that the primary's directory has lost its name for `found` by an application's will.
-    pub(super) async fn proof(&self, parent: &Pair, found: &Iatt) -> Result<Proof> {
+    pub(super) async fn proof(&self, parent: &Pair, name: &[u8], found: &Iatt) -> Result<Proof> {
         if self.origin == Origin::Records {
             return Ok(Proof::Recorded);
         }
         let Some(comparison) = self.comparison else { return Ok(Proof::None) };
+        if parent.primary.gfid == shard::DIRECTORY
+            && let Some(base) = shard::base_of(name)
+        {
+            // A shard goes with its file or by a truncation. The times of `/.shard` show neither.
+            let Some((file, model)) = self.volumes.describe(self.volumes.primary, base).await? else {
+                return Ok(Proof::Recorded);
+            };
+            let index =
+                name.rsplit(|byte| *byte == b'.').next().and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+            if index > Some(self.shard_count(&file).await?) {
+                return Ok(Proof::Recorded);
+            }
+            let has_changed = comparison.is_suspect(&model, self.options.clock_skew_s);
+            return Ok(if has_changed { Proof::Circumstantial } else { Proof::None });
+        }
         let directory = self.volumes.primary.attributes(&Caller::default(), &parent.primary).await?;
         // A removal changes the directory, and comes after the last write to the file.
         let has_changed =

@@ -137,7 +137,7 @@ impl Mirror<'_> {
         let (old, found) = present.filter(|(inode, _)| inode.gfid == replacement.old).ok_or(Errno::AGAIN)?;
         let new = volumes.find(volumes.secondary, replacement.new.gfid).await?.ok_or(Errno::AGAIN)?;
         let parking = self.link_aside(Aside::Parked, &new, name).await?;
-        let proof = self.proof(parent, &found).await?;
+        let proof = self.proof(parent, name, &found).await?;
         // Other jobs may take the old file's other names at the same time, so those do not count.
         let elsewhere = self.elsewhere(&found, false).await?;
         match self.verdict(&found, elsewhere, Occasion::FileReplaced, proof) {
