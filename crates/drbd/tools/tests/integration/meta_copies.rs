@@ -90,6 +90,8 @@ fn skips(test: &str) -> bool {
 
 type Writer = fn(&mut SuperBlock);
 type Placed = (u64, [u64; 4], Writer);
+/// A description, the superblocks on the disk, and the UUIDs that are adopted.
+type Row<'a> = (&'a str, &'a [Placed], Option<[u64; 4]>);
 
 #[test]
 fn only_the_current_superblock_is_adopted() {
@@ -98,7 +100,7 @@ fn only_the_current_superblock_is_adopted() {
     }
     const ODD: u64 = 2 * MIB + 12_288;
     const END: u64 = 3 * MIB;
-    let rows: [(&str, &[Placed], Option<[u64; 4]>); 12] = [
+    let rows: [Row<'_>; 12] = [
         ("no online move", &[(MIB, OLD, by_the_kernel)], Some(OLD)),
         ("a copy left behind", &[(MIB, OLD, by_the_kernel), (ODD, NEW, by_the_kernel)], Some(NEW)),
         ("the peer's copy", &[(MIB, OLD, of_the_peer), (ODD, NEW, by_the_kernel)], Some(NEW)),

@@ -252,7 +252,8 @@ fn a_set_needs_enough_bricks_and_any_fault_needs_force() {
     let arbiter = Geometry::Replicated { replicas: 3, has_arbiter: true };
     let dispersed = Geometry::Dispersed { disperse_count: 3, redundancy_count: 1 };
     // The last column has the positions of the empty bricks, unless the restore is refused.
-    let rows: [(Geometry, [BrickCondition; 3], Option<&[usize]>); 10] = [
+    type Row<'a> = (Geometry, [BrickCondition; 3], Option<&'a [usize]>);
+    let rows: [Row<'_>; 10] = [
         (Geometry::replicated(1), [WHOLE, lost(), WHOLE], None),
         (Geometry::replicated(1), [WHOLE, Unknown, WHOLE], None),
         (Geometry::replicated(1), [WHOLE, Damaged("a file".into()), WHOLE], Some(&[])),
