@@ -127,11 +127,15 @@ impl BrickChanges {
                 return Refusal::new("Rebalance is in progress. Please retry after completion");
             }
             RemovalStep::Start => {
-                self.queries.check_online(volume, "Use force option to remove the offline brick")?;
+                let advice =
+                    "Start it with `volume start … force`, or replace it, so that its files can be migrated";
+                self.queries.check_online(volume, advice)?;
                 Response::Done { remark: Some(id.to_string()) }
             }
             RemovalStep::Commit if is_running => {
-                return Refusal::new("use 'force' option as migration is in progress");
+                return Refusal::new(
+                    "migration is in progress. Repeat the commit when `remove-brick … status` says completed",
+                );
             }
             RemovalStep::Commit => {
                 self.check_all_drained(volume)?;
