@@ -178,11 +178,16 @@ impl Nodes {
         self.all.lock().objects.len()
     }
 
-    /// Replaces every inode with its counterpart in a new graph.
-    pub fn switch_graph(&self, adopt: impl Fn(&Inode) -> Option<Arc<Inode>>) {
-        for (_, inode) in self.all.lock().objects.values_mut() {
+    /// Replaces every inode with its counterpart in a new graph. Returns the nodes that have none.
+    pub fn switch_graph(&self, adopt: impl Fn(&Inode) -> Option<Arc<Inode>>) -> Vec<u64> {
+        let mut without_counterpart = Vec::new();
+        for (node, (_, inode)) in &mut self.all.lock().objects {
             *inode = inode.take().and_then(|inode| adopt(&inode));
+            if inode.is_none() {
+                without_counterpart.push(*node);
+            }
         }
+        without_counterpart
     }
 
     /// Subtracts `times` from a node's lookup count, and drops the node at zero.

@@ -121,3 +121,22 @@ fn a_restore_makes_open_files_stale() {
     lab.inside("a", &script);
     assert_eq!(lab.inside("a", "cat /one/log").trim(), "before\nreopened");
 }
+
+#[test]
+fn a_restore_drops_cached_pages_whatever_the_size_and_mtime() {
+    if !can_run("a_restore_drops_cached_pages_whatever_the_size_and_mtime") {
+        return;
+    }
+    let lab = serve("cached-restore", "a:/bricks/1", &[]);
+    let script = format!(
+        "set -e; mount -t glusterfs a:/v /one
+         write() {{ echo $1 >/one/file; touch -d 2020-01-01 /one/file; cat /one/file /one/file; }}
+         write old
+         {GLUSTER} snapshot create early v no-timestamp
+         write new; touch /one/later
+         {GLUSTER} volume stop v; {GLUSTER} snapshot restore early; {GLUSTER} volume start v
+         timeout 60 sh -c 'until [ \"$(ls /one)\" = file ]; do sleep 0.2; done'"
+    );
+    lab.inside("a", &script);
+    assert_eq!(lab.inside("a", "cat /one/file").trim(), "old");
+}

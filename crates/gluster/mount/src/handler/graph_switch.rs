@@ -102,7 +102,10 @@ impl Handler {
         self.is_distributed.store(volume.is_distributed(), Relaxed);
         self.keeps_to_scopes.store(volume.keeps_to_scopes(), Relaxed);
         self.shrinking.note_graph_switch(Instant::now());
-        self.nodes.switch_graph(|inode| volume.adopt(&before, inode));
+        // After a restore, a file's bricks may hold another version with the same size and mtime.
+        for node in self.nodes.switch_graph(|inode| volume.adopt(&before, inode)) {
+            self.distrust_pages(node);
+        }
         drop(current);
         for (number, file) in self.files.entries() {
             if Arc::ptr_eq(&file.volume, volume) {

@@ -46,6 +46,13 @@ impl Handler {
         }
     }
 
+    /// Has the cached pages of the FUSE inode `node` dropped before their next use.
+    pub(super) fn distrust_pages(&self, node: u64) {
+        self.unleased_pages.lock().insert(node, None);
+        // The pages are dropped at a GETATTR, which a read does not send while the attributes are cached.
+        self.kernel.invalidate_attributes(node);
+    }
+
     /// Whether the page cache of the FUSE inode `node` may hold data that no lease covers. The leases on its
     /// shards are checked at most once per `interval`.
     fn has_unleased_pages(&self, node: u64, interval: Duration) -> bool {
@@ -106,15 +113,12 @@ impl Handler {
             }
             // The kernel's pages may hold buffered data that has been lost.
             (Err(_), Operation::Write(..) | Operation::Flush(_) | Operation::Fsync(_)) => {
-                self.unleased_pages.lock().insert(request.node, None);
-                self.kernel.invalidate_attributes(request.node);
+                self.distrust_pages(request.node);
             }
             (Ok(_), Operation::Write(args, ..)) => {
                 self.own_writes.write_ends(request.node, args);
                 if self.cached_reads.write_ends(request.node, args.write_flags) {
-                    self.unleased_pages.lock().insert(request.node, None);
-                    // After an asynchronous write the next read might not ask for them.
-                    self.kernel.invalidate_attributes(request.node);
+                    self.distrust_pages(request.node);
                 }
             }
             (_, Operation::Release(_)) => self.own_writes.forget(request.node),
