@@ -26,6 +26,20 @@ fn concerns_volume(packet: &Packet) -> bool {
     )
 }
 
+/// Whether a packet shows that the sender's disk has taken a write or a block of a resync.
+fn shows_data_taken(packet: &Packet) -> bool {
+    matches!(
+        packet,
+        Packet::Data(_)
+            | Packet::Trim { .. }
+            | Packet::Zeroes { .. }
+            | Packet::WriteAck(_)
+            | Packet::RecvAck(_)
+            | Packet::RsWriteAck(_)
+            | Packet::RsIsInSync(_)
+    )
+}
+
 impl Receiver<'_> {
     pub(crate) fn packet_received(
         &mut self,
@@ -93,6 +107,11 @@ impl Receiver<'_> {
                 self.ctx.out.push(Action::Release { payload });
             }
             return;
+        }
+        if shows_data_taken(&packet)
+            && let Some(device) = self.devices.get_mut(volume)
+        {
+            device.uuid_exchange.peer_took_data();
         }
         if on_data && self.devices.is_deferring_packets(self.connection) {
             self.connection.defer(DeferredPacket { volume, packet, payload });
@@ -257,6 +276,12 @@ impl Receiver<'_> {
     fn barrier_acked(&mut self, barrier: u32, set_size: u32) {
         match self.connection.transfer_log.confirm(barrier, set_size) {
             Ok(writes) => {
+                // Under protocol A, nothing else acknowledges a write.
+                if set_size != 0 {
+                    for volume in self.devices.volumes() {
+                        self.devices[volume].uuid_exchange.peer_took_data();
+                    }
+                }
                 self.devices.release_extents(&writes, self.ctx.now);
                 self.flusher().finish_settled_flushes();
             }

@@ -67,6 +67,13 @@ impl Generations {
         self.0[BITMAP] == 0 || self.counts_from_resync()
     }
 
+    /// Whether a resync to a disk with the current UUID `target` replaces another disk, which has left with this
+    /// node's current UUID.
+    pub fn is_shared_with_replaced_disk(&self, target: u64) -> bool {
+        let is_older = HISTORY.iter().any(|&index| self.0[index] & !1 == target & !1);
+        self.0[BITMAP] == 0 && (target & !1 == JUST_CREATED || is_older)
+    }
+
     /// Starts a new generation on a sync source that has lost its target. The bitmap UUID stays, and the
     /// previous current UUID moves to the history, so that a target that adopted it is recognized as older.
     /// (Upstream keeps the current UUID, and misses the split brain if a finished target also continues.)
@@ -179,6 +186,16 @@ pub struct UuidCompareInput {
     pub crashed_primary: bool,
     /// This node breaks ties, because it accepted the meta socket (`RESOLVE_CONFLICTS`).
     pub resolves_conflicts: bool,
+    /// The current UUID that the target of this node's last resync had before it, if the bitmap is known to
+    /// still mark all that a disk of that generation lacks.
+    pub untouched_target: Option<u64>,
+}
+
+impl UuidCompareInput {
+    /// Whether the bitmap is complete for the peer's disk, although a resync has replaced its UUID.
+    fn is_untouched(&self, peer: &Uuids) -> bool {
+        self.untouched_target.is_some_and(|target| target & !1 == peer.current & !1)
+    }
 }
 
 /// Compares the local UUIDs with the peer's. Returns the verdict and, for the log, the number of upstream's
@@ -230,7 +247,9 @@ pub fn compare(own: &mut Generations, peer: &mut Uuids, input: UuidCompareInput)
         } else {
             self_h[0].wrapping_add(NEW_BITMAP_OFFSET) == id(own.0[BITMAP])
         };
-        if last_sync_uuid_lost {
+        // The UUIDs look the same if the resync went to another disk, and has cleared bits that this one needs.
+        // (Upstream trusts the bitmap regardless.)
+        if last_sync_uuid_lost && input.is_untouched(peer) {
             if input.protocol < 91 {
                 return (NEEDS_91, 71);
             }
@@ -273,8 +292,12 @@ fn compare_equal(own: &mut Generations, peer: &mut Uuids, input: UuidCompareInpu
         // This node was the source and missed the end of the resync. Only the bitmap records what was written
         // since, so its UUID stays until the next resync starts. (Upstream drops it here, and considers the
         // disks in sync if that resync never happens.)
-        let missed = id(own.0[BITMAP]) == id(peer.history[0]) && id(own.0[2]) == id(peer.history[1]);
-        return (Verdict::Source, if missed { 34 } else { 36 });
+        let was_target = id(own.0[BITMAP]) == id(peer.history[0]);
+        let missed = was_target && id(own.0[2]) == id(peer.history[1]);
+        // A disk that has never had the sync UUID is not the one for which that resync has cleared bits.
+        let verdict =
+            if was_target || input.is_untouched(peer) { Verdict::Source } else { Verdict::SourceFull };
+        return (verdict, if missed { 34 } else { 36 });
     }
     if own.0[BITMAP] == 0 && peer.bitmap != 0 {
         if input.protocol < 91 {
@@ -317,6 +340,7 @@ mod tests {
         peer_role: Role::Secondary,
         crashed_primary: false,
         resolves_conflicts: false,
+        untouched_target: None,
     };
 
     fn as_packet(g: Generations) -> Uuids {
@@ -401,9 +425,20 @@ mod tests {
                 assert!(source.needs_new_generation(), "{source:x?}");
                 source.rotate_during_resync(round << 56 | 0x6666_0000_0000, Role::Primary, known);
                 assert!(!source.needs_new_generation(), "{source:x?}");
-                assert_eq!(verdicts(source, target), (Verdict::Source, Verdict::Target), "after {round}");
-                assert_eq!(compare(&mut source, &mut as_packet(target), INPUT), (Verdict::Source, 71));
+                let in_doubt = (Verdict::SourceFull, Verdict::Target);
+                assert_eq!(verdicts(source, target), in_doubt, "after {round}");
+                let input = UuidCompareInput { untouched_target: Some(common), ..INPUT };
+                assert_eq!(compare(&mut source, &mut as_packet(target), input), (Verdict::Source, 71));
             }
+        }
+    }
+
+    #[test]
+    fn the_bitmap_of_a_resync_to_a_new_disk_does_not_apply_to_the_old_one() {
+        let input = UuidCompareInput { untouched_target: Some(JUST_CREATED), ..INPUT };
+        for (source, old) in &initial_states()[..2] {
+            let (mut source, ..) = resync(*source, Generations([JUST_CREATED, 0, 0, 0]));
+            assert_eq!(compare(&mut source, &mut as_packet(*old), input).0, Verdict::SourceFull);
         }
     }
 

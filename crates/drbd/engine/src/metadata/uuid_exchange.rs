@@ -17,6 +17,9 @@ pub struct UuidExchange {
     bits_sent: u64,
     /// The current UUID that the target of the last resync had before it started, or 0.
     last_target: u64,
+    /// The peer's disk has taken no data since that resync started, so the bitmap still marks all that a disk
+    /// of the generation `last_target` lacks.
+    is_target_untouched: bool,
 }
 
 impl UuidExchange {
@@ -29,6 +32,7 @@ impl UuidExchange {
     /// before that attach.
     pub fn disk_attached(&mut self) {
         self.is_since_attach = false;
+        self.is_target_untouched = false;
     }
 
     pub fn received(&mut self, uuids: Uuids) {
@@ -78,7 +82,18 @@ impl UuidExchange {
     /// Records that a resync to the peer starts. Returns the peer's current UUID, or 0 if it is unknown.
     pub fn begin_sync(&mut self) -> u64 {
         self.last_target = self.peer.map_or(0, |peer| peer.current);
+        self.is_target_untouched = true;
         self.last_target
+    }
+
+    /// Records that the peer's disk has data that the bitmap does not mark, or no longer marks.
+    pub fn peer_took_data(&mut self) {
+        self.is_target_untouched = false;
+    }
+
+    /// Returns [`Self::last_target`] if the bitmap still marks all that a disk of that generation lacks.
+    pub fn untouched_target(&self) -> Option<u64> {
+        self.is_target_untouched.then_some(self.last_target)
     }
 
     /// Returns the current UUID that the target of the last resync had before it started, or 0.

@@ -25,6 +25,20 @@ impl StateExchange<'_> {
         self.teardown().go_standalone();
     }
 
+    /// Starts a new generation before a resync to a disk that replaces another. Two Secondaries start none when a
+    /// disk leaves, so that disk would count as in sync on its return, whatever was written meanwhile.
+    fn leave_replaced_disk_behind(&mut self, volume: u16, peer_role: Role) {
+        let device = &self.devices[volume];
+        let (Some(disk), Some(peer)) = (&device.disk, device.uuid_exchange.peer()) else { return };
+        let has_primary = device.state().role == Role::Primary || peer_role == Role::Primary;
+        if has_primary || !disk.uuids.is_shared_with_replaced_disk(peer.current) {
+            return;
+        }
+        self.uuid_rotator().new_current_generation(volume);
+        let Self { devices, ctx, connection, .. } = self;
+        devices[volume].send_uuids(ctx, connection);
+    }
+
     pub(crate) fn uuids_received(&mut self, volume: u16, uuids: Uuids) {
         let device = &mut self.devices[volume];
         let diskless_primary = device.state().disk < D::Inconsistent && device.state().role == Role::Primary;
@@ -183,7 +197,12 @@ impl StateExchange<'_> {
             && os.disk >= D::Negotiating;
         if comparable && compare_now {
             match self.sync_handshake().run(volume, word.role(), peer_disk) {
-                Some(conn) => ns.conn = conn,
+                Some(conn) => {
+                    ns.conn = conn;
+                    if conn == C::WFBitMapS {
+                        self.leave_replaced_disk_behind(volume, word.role());
+                    }
+                }
                 None if os.disk == D::Negotiating => return self.disk_failures().disk_failed(volume),
                 None if word.disk() == D::Negotiating => {
                     self.ctx.log(Level::Error, "Disk attach process on the peer node was aborted.");

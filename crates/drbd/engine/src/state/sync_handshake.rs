@@ -93,6 +93,7 @@ impl SyncHandshake<'_> {
             role: state.role,
             peer_role,
             crashed_primary: disk.crashed_primary(),
+            untouched_target: device.uuid_exchange.untouched_target(),
             resolves_conflicts: connection.sockets.resolves_conflicts(),
         };
         let before = disk.uuids;

@@ -15,6 +15,7 @@ mod losses;
 mod pair;
 mod protocols;
 mod read_balancing;
+mod replaced_disk;
 mod restart_grace;
 mod resync_commands;
 mod resync_end;
