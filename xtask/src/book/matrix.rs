@@ -45,10 +45,10 @@ fn exists(test: &str, sources: &Files) -> bool {
 
 /// The directory of a crate: `drbd-format` is in `crates/drbd/format`.
 fn crate_directory(name: &str) -> String {
-    if name == "mirror" {
-        "testing/mirror".to_owned()
-    } else {
-        format!("crates/{}", name.replacen('-', "/", 1))
+    match name {
+        "mirror" => "testing/mirror".to_owned(),
+        "testing-lab" => "testing/lab".to_owned(),
+        _ => format!("crates/{}", name.replacen('-', "/", 1)),
     }
 }
 
