@@ -219,6 +219,15 @@ impl Device {
         self.disk.as_ref().map_or(0, |disk| disk.bitmap.count())
     }
 
+    /// Whether the peer's disk was Inconsistent when it was last seen, even before the local disk was attached.
+    pub fn was_peer_inconsistent(&self) -> bool {
+        match self.state.pdsk {
+            D::Inconsistent => true,
+            D::Consistent | D::UpToDate => false,
+            _ => self.disk.as_ref().is_some_and(|disk| disk.superblock.extension.is_peer_inconsistent),
+        }
+    }
+
     /// Derives the metadata flags from the current state (`_drbd_set_state`).
     pub fn meta_flags(&self) -> MetaFlags {
         let Some(disk) = &self.disk else { return MetaFlags(0) };

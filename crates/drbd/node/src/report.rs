@@ -44,8 +44,10 @@ impl Reporter {
             self.tls_failure = None;
         }
         let devices = &resource.devices;
-        self.split_brains
-            .retain(|minor| devices.iter().any(|d| d.minor == *minor && !d.connection.is_connected()));
+        // A split brain that an attach has found leaves the nodes connected, and one of them Diskless.
+        let is_apart =
+            |d: &DeviceStatus| !d.connection.is_connected() || d.disk.min(d.peer_disk) < D::Inconsistent;
+        self.split_brains.retain(|minor| devices.iter().any(|d| d.minor == *minor && is_apart(d)));
         devices
             .iter()
             .map(|device| describe(resource, device, self.split_brains.contains(&device.minor)))
@@ -82,14 +84,20 @@ fn describe(resource: &ResourceStatus, device: &DeviceStatus, is_split: bool) ->
         subject.set("address", own);
         subject.set("peer_address", peer);
     }
-    if is_split {
+    if is_split && connection.is_connected() {
+        let reason = "both disks have changes of their own, so one was not attached; first disconnect the Diskless \
+                      node and attach its disk";
+        subject.raise(&condition::MIRROR_SPLIT_BRAIN, reason);
+    } else if is_split {
         let changed = bytes(device.counters.out_of_sync_kib << 10);
         let reason = format!("both nodes were Primary while disconnected; {changed} changed here");
         subject.raise(&condition::MIRROR_SPLIT_BRAIN, reason);
     } else {
         check_replication(&mut subject, resource, device);
     }
-    check_disks(&mut subject, device);
+    if !is_split || !connection.is_connected() {
+        check_disks(&mut subject, device);
+    }
     check_sectors(&mut subject, device);
     check_suspension(&mut subject, device);
     subject.progress = device.sync.map(|sync| Progress {

@@ -52,6 +52,19 @@ fn attach_size(found: &FoundDisk, options: &DiskOptions, device: &Device) -> Res
     Ok(size)
 }
 
+/// Whether the peer has detached a disk that is newer than `found`, which would then pass for UpToDate because
+/// nothing is there to compare it with. With a Primary, the data that its applications have seen decides instead.
+fn is_behind_detached_peer(found: &FoundDisk, device: &Device) -> bool {
+    let state = device.state();
+    let Some(peer) = device.uuid_exchange.peer() else { return false };
+    let own = found.superblock.uuids[0] & !1;
+    let is_ancestor = [peer.bitmap, peer.history[0], peer.history[1]].iter().any(|uuid| uuid & !1 == own);
+    (state.role, state.peer, state.pdsk) == (Role::Secondary, Role::Secondary, D::Diskless)
+        && found.superblock.flags.has(MetaFlags::CONSISTENT)
+        && peer.current & !1 != own
+        && is_ancestor
+}
+
 impl Attacher<'_> {
     /// Attaches a disk whose metadata the driver has read.
     pub(super) fn attach(&mut self, ticket: CommandId, volume: u16, found: FoundDisk, options: DiskOptions) {
@@ -65,6 +78,13 @@ impl Attacher<'_> {
             Ok(size) => size,
             Err(refusal) => return self.ctx.reply(ticket, Err(refusal)),
         };
+        if is_behind_detached_peer(&found, device) {
+            let detail = "the peer's detached disk has newer data; attach that one first, or disconnect to use \
+                          this one without that data";
+            return self
+                .ctx
+                .reply(ticket, Err(Refusal { code: code::DATA_NOT_CURRENT, detail: detail.to_owned() }));
+        }
         // The device may have grown while this disk was detached. Then the new space needs a resync.
         let grew = found.superblock.la_size_sectors != 0 && size > found.superblock.la_size_sectors;
         if grew {

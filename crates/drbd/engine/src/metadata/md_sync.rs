@@ -40,9 +40,11 @@ impl Device {
     fn refresh_superblock(&mut self) {
         let flags = self.meta_flags();
         let size = self.size_sectors();
+        let is_peer_inconsistent = self.was_peer_inconsistent();
         let Some(disk) = &mut self.disk else { return };
         let before = disk.superblock.clone();
         disk.superblock.flags = flags;
+        disk.superblock.extension.is_peer_inconsistent = is_peer_inconsistent;
         disk.superblock.uuids = disk.uuids.0;
         if size != 0 {
             disk.superblock.la_size_sectors = size;

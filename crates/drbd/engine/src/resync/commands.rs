@@ -68,9 +68,9 @@ impl ResyncCommands<'_> {
         if !alone && os.conn < C::Connected {
             return self.ctx.reply(ticket, Err(refused(code::NEED_CONNECTION)));
         }
-        if alone && ns.disk < os.disk && os.pdsk == D::Inconsistent {
+        if alone && ns.disk < os.disk && device.was_peer_inconsistent() {
             let detail = "the peer's disk was Inconsistent when it was last seen, so this is the only whole copy; \
-                          to discard it anyway, detach it first";
+                          to discard it anyway, detach it and run create-md";
             return self
                 .ctx
                 .reply(ticket, Err(Refusal { code: code::NO_UP_TO_DATE_DISK, detail: detail.to_owned() }));

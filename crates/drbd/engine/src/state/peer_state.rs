@@ -203,7 +203,10 @@ impl StateExchange<'_> {
                         self.leave_replaced_disk_behind(volume, word.role());
                     }
                 }
-                None if os.disk == D::Negotiating => return self.disk_failures().disk_failed(volume),
+                None if os.disk == D::Negotiating => {
+                    self.ctx.info("the disk's data cannot be reconciled with the peer's; detaching");
+                    return self.disk_failures().drop_disk(volume);
+                }
                 None if word.disk() == D::Negotiating => {
                     self.ctx.log(Level::Error, "Disk attach process on the peer node was aborted.");
                     peer_disk = D::Diskless;

@@ -14,6 +14,8 @@ const MAGIC: u32 = 0x4c4b_5354;
 
 const ERASED_ON_MOVE: u16 = 1;
 
+const PEER_INCONSISTENT: u16 = 2;
+
 #[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct OnDiskRange {
@@ -36,6 +38,8 @@ pub struct Extension {
     /// The superblock's writer clears this flag before it moves the metadata. So a superblock that has it is not a
     /// copy that an online resize has left behind.
     pub is_erased_on_move: bool,
+    /// The peer's disk was Inconsistent when it was last seen. `PEER_OUT_DATED` does not tell that from Outdated.
+    pub is_peer_inconsistent: bool,
     /// The sectors that the sync source could not read. Their content on this disk is stale.
     pub lost: Vec<SectorRange>,
 }
@@ -51,7 +55,9 @@ impl Extension {
         }
         assert!(self.lost.len() <= Self::LOST_RANGES_MAX, "{} lost ranges do not fit", self.lost.len());
         on_disk.magic.set(MAGIC);
-        on_disk.flags.set(if self.is_erased_on_move { ERASED_ON_MOVE } else { 0 });
+        let erased_on_move = if self.is_erased_on_move { ERASED_ON_MOVE } else { 0 };
+        let peer_inconsistent = if self.is_peer_inconsistent { PEER_INCONSISTENT } else { 0 };
+        on_disk.flags.set(erased_on_move | peer_inconsistent);
         on_disk.lost_count.set(self.lost.len() as u16);
         for (slot, range) in on_disk.lost.iter_mut().zip(&self.lost) {
             slot.start.set(range.start);
@@ -76,7 +82,11 @@ impl Extension {
             let start = slot.start.get();
             SectorRange::new(start, u64::from(slot.count.get()).min(size_sectors - start))
         });
-        Ok(Self { is_erased_on_move: on_disk.flags.get() & ERASED_ON_MOVE != 0, lost: lost.collect() })
+        Ok(Self {
+            is_erased_on_move: on_disk.flags.get() & ERASED_ON_MOVE != 0,
+            is_peer_inconsistent: on_disk.flags.get() & PEER_INCONSISTENT != 0,
+            lost: lost.collect(),
+        })
     }
 }
 
@@ -91,7 +101,7 @@ mod tests {
         block.la_size_sectors = 1 << 20;
         assert!(block.encode()[96..].iter().all(|&byte| byte == 0));
         let lost = (0..Extension::LOST_RANGES_MAX as u64).map(|at| SectorRange::new(at * 100, 8)).collect();
-        block.extension = Extension { is_erased_on_move: true, lost };
+        block.extension = Extension { is_erased_on_move: true, is_peer_inconsistent: true, lost };
         let mut bytes = block.encode();
         assert!(bytes[512..].iter().all(|&byte| byte == 0));
         assert_eq!(SuperBlock::decode(&bytes), Ok(block));

@@ -170,6 +170,22 @@ pub fn invalidate(disk: &MetaDisk) -> Result<(), Failed> {
     write(disk, &block, &layout)
 }
 
+/// Like [`invalidate`], but spares the only whole copy, as the daemon does for an attached disk.
+///
+/// # Errors
+/// If the peer's disk was last seen Inconsistent and this one is not (status 17), or as for [`invalidate`].
+pub fn invalidate_unless_only_copy(disk: &MetaDisk) -> Result<(), Failed> {
+    let (block, _) = found(disk)?;
+    if block.flags.has(MetaFlags::CONSISTENT) && block.extension.is_peer_inconsistent {
+        eprintln!(
+            "The peer's disk was Inconsistent when it was last seen, so this is the only whole copy. \
+             To discard it anyway, run create-md."
+        );
+        return Err(Failed { status: 17 });
+    }
+    invalidate(disk)
+}
+
 /// Erases the superblock after confirmation, which invalidates the meta-data.
 ///
 /// # Errors

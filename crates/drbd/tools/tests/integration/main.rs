@@ -2,6 +2,7 @@
 
 mod conf_errors;
 mod dump;
+mod invalidate;
 mod meta;
 mod meta_copies;
 mod meta_moves;

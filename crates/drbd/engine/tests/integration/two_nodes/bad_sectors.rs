@@ -31,7 +31,7 @@ fn write(range: SectorRange) -> IoRequest {
     IoRequest::Write { range, fua: false }
 }
 
-fn last_superblock(pair: &Pair, n: usize) -> SuperBlock {
+pub fn last_superblock(pair: &Pair, n: usize) -> SuperBlock {
     let steps = pair.written.iter().filter(|(node, _)| *node == n).flat_map(|(_, steps)| steps);
     let mut superblocks = steps.filter_map(|step| match step {
         MetaStep::Write(blocks) => match blocks.first() {

@@ -8,6 +8,7 @@ use drbd_engine::event::{AdminCommand, Event};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{Packet, StateWord};
 
+use crate::two_nodes::bad_sectors::last_superblock;
 use crate::two_nodes::fresh_disk::fresh_disk;
 use crate::two_nodes::pair::{DISK_BYTES, Pair, net_options};
 
@@ -115,6 +116,62 @@ fn the_only_good_disk_is_not_invalidated_after_a_disconnect() {
     assert_eq!(pair.run_command(0, AdminCommand::Disconnect { force: false }), 0);
     assert_eq!(pair.run_command(0, AdminCommand::Invalidate { volume: 0 }), code::NO_UP_TO_DATE_DISK);
     assert_eq!(pair.state(0), (C::StandAlone, D::UpToDate, D::Inconsistent));
+}
+
+#[test]
+fn the_only_good_disk_is_not_invalidated_after_a_restart() {
+    let mut pair = with_one_good_disk();
+    assert_eq!(pair.run_command(0, AdminCommand::Disconnect { force: false }), 0);
+    assert_eq!(pair.run_command(0, AdminCommand::Detach { volume: 0 }), 0);
+    let mut disk = fresh_disk(DISK_BYTES);
+    disk.superblock = last_superblock(&pair, 0);
+    let mut restarted = Pair::in_sync(2);
+    assert_eq!(restarted.run_command(1, AdminCommand::Disconnect { force: true }), 0);
+    assert_eq!(restarted.run_command(1, AdminCommand::Detach { volume: 0 }), 0);
+    restarted.attach_disk(1, disk);
+    assert_eq!(restarted.state(1), (C::StandAlone, D::UpToDate, D::Outdated));
+    assert_eq!(restarted.run_command(1, AdminCommand::Invalidate { volume: 0 }), code::NO_UP_TO_DATE_DISK);
+}
+
+#[test]
+fn a_disk_may_be_invalidated_once_its_peer_is_whole_again() {
+    let mut pair = with_one_good_disk();
+    assert_eq!(pair.run_command(1, AdminCommand::Invalidate { volume: 0 }), 0);
+    pair.until((C::Connected, D::UpToDate, D::UpToDate));
+    assert_eq!(pair.run_command(0, AdminCommand::Disconnect { force: false }), 0);
+    assert_eq!(pair.run_command(0, AdminCommand::Invalidate { volume: 0 }), 0);
+}
+
+#[test]
+fn a_stale_disk_is_not_attached_while_the_newer_one_is_detached() {
+    let mut pair = Pair::in_sync(1);
+    let uuids = |pair: &Pair, n: usize| pair.nodes[n].engine.status().devices[0].uuids;
+    let stale = uuids(&pair, 1);
+    assert_eq!(pair.run_command(1, AdminCommand::Detach { volume: 0 }), 0);
+    pair.settle_all();
+    assert_eq!(pair.run_command(0, AdminCommand::Secondary { volume: 0 }), 0);
+    let newer = uuids(&pair, 0);
+    assert_eq!(pair.run_command(0, AdminCommand::Detach { volume: 0 }), 0);
+    pair.settle_all();
+    pair.attach_generation(1, stale);
+    let reply = pair.replies.values().next_back().expect("a reply");
+    assert_eq!(reply.as_ref().map_err(|refusal| refusal.code), Err(code::DATA_NOT_CURRENT));
+    pair.attach_generation(0, newer);
+    pair.until_holds(|pair| pair.state(1).2 == D::UpToDate);
+    pair.attach_generation(1, stale);
+    pair.until((C::Connected, D::UpToDate, D::UpToDate));
+}
+
+#[test]
+fn a_split_brain_at_an_attach_is_no_disk_failure() {
+    let mut pair = Pair::in_sync(1);
+    let common = pair.nodes[1].engine.status().devices[0].uuids[0];
+    assert_eq!(pair.run_command(1, AdminCommand::Detach { volume: 0 }), 0);
+    pair.settle_all();
+    pair.attach_generation(1, [0x77aa_0000, common, 0, 0]);
+    pair.until_holds(|pair| pair.state(1).1 == D::Diskless);
+    let is_logged = |text: &str| pair.log.iter().any(|line| line.contains(text));
+    assert!(is_logged("Split-Brain detected") && !is_logged("local IO failed"), "{:#?}", pair.log);
 }
 
 #[test]

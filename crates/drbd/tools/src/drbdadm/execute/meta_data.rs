@@ -46,7 +46,7 @@ impl Executor<'_> {
             "show-gi" => generations::show_gi(disk),
             "get-gi" => generations::get_gi(disk),
             "wipe-md" => generations::wipe_md(disk, force),
-            "invalidate" => generations::invalidate(disk),
+            "invalidate" => generations::invalidate_unless_only_copy(disk),
             "outdate" => generations::outdate(disk),
             "check-resize" => meta_disk::check_resize(disk, force),
             _ => {
