@@ -77,7 +77,7 @@ impl Claim {
             stamps.is_watched && stamps.foreign_write_s.is_none() && !stamps.by_subvolume.contains(&None);
         let contents = match own.map(|old| old.contents) {
             _ if self.is_secondary_empty => Contents::Empty,
-            Some(mixed @ Contents::Mixed { .. }) => mixed,
+            Some(contents) if contents.has_own_files() => contents,
             Some(copied @ (Contents::Copied | Contents::Damaged { .. })) if is_untouched => copied,
             _ => Contents::Mixed { agreed_s: own_complete_s.max(reverse_complete_s) },
         };

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 
+use gluster_format::journal::Record;
 use serde::{Deserialize, Serialize};
 
 use crate::state::Lineage;
@@ -10,6 +11,9 @@ use crate::{Cursor, Page};
 
 /// How often a cursor is stored if only its time has changed.
 const IDLE_STORE_INTERVAL_S: u64 = 10;
+
+/// A cursor is stored one round after its stamp.
+pub const SERIAL_LAG_MAX: u64 = 1;
 
 /// The bricks of the primary.
 #[derive(Clone, Debug)]
@@ -99,6 +103,25 @@ impl Layout {
         let newest = |set| self.data_pages(set, pages).iter().filter_map(|page| page.next.serial).max();
         self.sets().filter_map(newest).collect()
     }
+
+    /// The serial number of the last stamp whose changes all sets can have, as far as they depend on some of their
+    /// replicas. A later stamp shows that a set has fallen back to a stale one.
+    pub(crate) fn surviving_serial(&self, pages: &Pages) -> Option<u64> {
+        if self.data_bricks.is_some() {
+            return None;
+        }
+        let of_brick = |at: usize| {
+            let page = &pages[at].as_ref().ok().filter(|read| read.is_running)?.page;
+            let was_interrupted = page.next.was_down || page.records.contains(&Record::Gap);
+            Some(page.next.serial?.saturating_add(if was_interrupted { 0 } else { SERIAL_LAG_MAX }))
+        };
+        let of_set = |set: Range<usize>| {
+            let serials: Vec<Option<u64>> =
+                set.filter(|at| !self.arbiters.contains(at)).map(of_brick).collect();
+            if serials.contains(&None) { serials.into_iter().flatten().max() } else { None }
+        };
+        self.sets().filter_map(of_set).min()
+    }
 }
 
 #[derive(Default)]
@@ -159,8 +182,14 @@ mod tests {
                 next.synced_s = Some(1);
                 next.sets = sets_before;
             }
-            let page =
-                Page { records: Vec::new(), next, backlog_bytes: 0, read_until_s: 0, has_journal: true };
+            let page = Page {
+                records: Vec::new(),
+                next,
+                backlog_bytes: 0,
+                read_until_s: 0,
+                has_journal: true,
+                earlier_synced_s: None,
+            };
             if letter == '-' { Err(String::new()) } else { Ok(BrickPage { page, is_running: true }) }
         };
         let pages: Pages = bricks.replace(' ', "").chars().map(page).collect();
@@ -179,5 +208,32 @@ mod tests {
         assert_eq!(lineage("oo oo nn", None, None), Lineage::Broken, "these cursors do not count the sets");
         assert_eq!(lineage("oon", Some(1), Some(2)), Lineage::Extended);
         assert_eq!(lineage("onn", Some(1), Some(2)), Lineage::Broken);
+    }
+
+    #[test]
+    fn a_replica_that_was_down_has_only_the_changes_of_its_own_serial_number() {
+        let brick = |serial: Option<u64>, was_down: bool, is_running: bool| {
+            let mut next = Cursor::default();
+            next.serial = serial;
+            next.was_down = was_down;
+            let page = Page {
+                records: Vec::new(),
+                next,
+                backlog_bytes: 0,
+                read_until_s: 0,
+                has_journal: true,
+                earlier_synced_s: None,
+            };
+            BrickPage { page, is_running }
+        };
+        let layout = Layout { version: 0, bricks: 2, set_size: 2, arbiters: Vec::new(), data_bricks: None };
+        let stale = brick(Some(4), true, true);
+        let beside_stale = |other| layout.surviving_serial(&vec![other, Ok(stale.clone())]);
+        assert_eq!(beside_stale(Err(String::new())), Some(4));
+        assert_eq!(beside_stale(Ok(brick(Some(5), false, false))), Some(4), "the good replica is down");
+        assert_eq!(beside_stale(Ok(brick(None, false, true))), Some(4), "it has been replaced");
+        assert_eq!(beside_stale(Ok(brick(Some(5), false, true))), None);
+        let steady = Ok(brick(Some(4), false, true));
+        assert_eq!(layout.surviving_serial(&vec![Err(String::new()), steady]), Some(5), "its cursor may lag");
     }
 }

@@ -199,9 +199,9 @@ const ANY_VERSION: &[Version] = &[
 
 /// Exactly one row applies to each case.
 #[rustfmt::skip]
-const CONTENTS_ROWS: [ContentsRow; 8] = {
+const CONTENTS_ROWS: [ContentsRow; 9] = {
     use ContentsVerdict::{Keep, Leave, Overwrite};
-    use State::{Mirrored, Mixed, PrimaryLost, Unproven};
+    use State::{Mixed, PrimaryLost};
     use Version::{Agreed, Ahead, Recent, Unaccounted, Whole, Witnessed};
 
     const fn row(
@@ -217,8 +217,9 @@ const CONTENTS_ROWS: [ContentsRow; 8] = {
         //                              state                               version               verdict
         row("halted",                   HALTED,                             ANY_VERSION,          Leave),
         row("superseded",               RUNNING,                            &[Witnessed, Agreed], Overwrite),
-        row("an earlier round's",       &[PrimaryLost, Unproven, Mirrored], &[Recent],            Overwrite),
+        row("an earlier round's",       TRUSTING,                           &[Recent],            Overwrite),
         row("unsent change",            &[Mixed],                           &[Recent],            Keep),
+        row("perhaps a lost change",    &[PrimaryLost],                     &[Recent],            Keep),
         row("original unfinished",      WARY,                               &[Whole],             Keep),
         row("permissions withdrawn",    TRUSTING,                           &[Whole],             Overwrite),
         row("lost by the primary",      RUNNING,                            &[Ahead],             Keep),

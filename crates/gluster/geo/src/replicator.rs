@@ -54,6 +54,8 @@ pub struct Work {
     synced_s: u64,
     /// The serial number of the last stamp that each subvolume of the primary has seen.
     serials: Vec<u64>,
+    /// The serial number of the last stamp whose changes the running replicas can have, if others are missing.
+    surviving_serial: Option<u64>,
 }
 
 impl Work {
@@ -164,7 +166,7 @@ impl Replicator {
                 self.resume(&page.next);
             }
             if page.records.contains(&Record::Gap) {
-                self.backlog.begin_comparison(page.next.synced_s);
+                self.backlog.begin_comparison(page.next.synced_s.or(page.earlier_synced_s));
             }
             synced_s = synced_s.min(page.next.synced_s.unwrap_or(page.read_until_s));
             for record in &page.records {
@@ -177,7 +179,9 @@ impl Replicator {
         let times =
             self.report.bricks.iter().filter_map(|at| Some(pages[*at].as_ref().ok()?.page.read_until_s));
         let read_until_s = if self.report.backlog_bytes == 0 { times.min() } else { None };
-        Ok(Some(Work { batch, read_until_s, synced_s, serials: layout.serials(&pages), pages }))
+        let serials = layout.serials(&pages);
+        let surviving_serial = layout.surviving_serial(&pages);
+        Ok(Some(Work { batch, pages, read_until_s, synced_s, serials, surviving_serial }))
     }
 
     /// Acts on what an earlier process has stored in a cursor.
@@ -202,7 +206,8 @@ impl Replicator {
                 recorded.add(record.clone(), None);
             }
             self.backlog.carry_over(recorded);
-            self.cursors.advance(position, self.cursor_after(page, Some(page.read_until_s)));
+            let synced_s = page.earlier_synced_s.unwrap_or(u64::MAX).min(page.read_until_s);
+            self.cursors.advance(position, self.cursor_after(page, Some(synced_s)));
             is_any = true;
         }
         is_any
@@ -215,7 +220,6 @@ impl Replicator {
         cursor.has_compared = self.lineage == Lineage::Compared;
         cursor.has_lost_files = self.lineage == Lineage::Broken;
         cursor.sets = Some(self.sets);
-        cursor.serial = self.stamper.serial().or(cursor.serial);
         cursor
     }
 
@@ -309,8 +313,11 @@ impl Replicator {
         state(self).check_may_copy(&stamps, round.protection)?;
 
         let review = self.stamper.review(round, &stamps, &work.serials, self.lineage).await;
-        if review.has_primary_gone_back {
+        let has_fallen_back =
+            work.surviving_serial.zip(stamps.newest()).is_some_and(|(serial, stamp)| serial < stamp.serial);
+        if review.has_primary_gone_back || has_fallen_back {
             self.lineage = Lineage::Broken;
+            self.backlog.begin_comparison(Some(work.synced_s));
         }
         if review.was_empty {
             self.lineage = self.lineage.max(Lineage::Extended);
@@ -355,7 +362,11 @@ impl Replicator {
             let Ok(read) = read else { continue };
             // A brick that is down may have lost records of any time since it was last read.
             let is_current = read.is_running && self.backlog.is_settled() && read.page.backlog_bytes == 0;
-            let cursor = self.cursor_after(&read.page, is_current.then_some(read.page.read_until_s));
+            let mut cursor = self.cursor_after(&read.page, is_current.then_some(read.page.read_until_s));
+            cursor.was_down = !read.is_running;
+            if read.is_running {
+                cursor.serial = self.stamper.serial().or(cursor.serial);
+            }
             self.cursors.advance(position, cursor);
         }
     }

@@ -43,6 +43,9 @@ pub struct Cursor {
     /// The serial number of a stamp that all subvolumes of the secondary have stored.
     #[serde(default)]
     pub(crate) serial: Option<u64>,
+    /// The brick did not run in the last round, so `serial` is that of the last changes that it has.
+    #[serde(default)]
+    pub(crate) was_down: bool,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -55,6 +58,9 @@ pub struct Page {
     pub read_until_s: u64,
     /// Unless it is GlusterFS's, a running brick without a journal would lose changes.
     pub has_journal: bool,
+    /// For a brick without a cursor: the time up to which an earlier session between these volumes had copied its changes.
+    #[serde(default)]
+    pub(crate) earlier_synced_s: Option<u64>,
 }
 
 impl Cursor {
@@ -90,7 +96,14 @@ impl Page {
         let backlog_bytes;
         (next.journal, backlog_bytes) = journal::read(segments, next.journal, &mut records)?;
         let read_until_s = now_s.saturating_sub(FLUSH_DELAY_S);
-        Ok(Self { records, next, backlog_bytes, read_until_s, has_journal: newest.is_some() })
+        Ok(Self {
+            records,
+            next,
+            backlog_bytes,
+            read_until_s,
+            has_journal: newest.is_some(),
+            earlier_synced_s: None,
+        })
     }
 }
 
@@ -123,16 +136,18 @@ impl Source<'_> {
         format!("trusted.glusterfs.{}.{}.{kind}", self.volumes[0], self.volumes[1])
     }
 
-    fn mark(&self) -> Option<u64> {
+    fn mark(&self, kind: &str) -> Option<u64> {
         let mut value = [0; 8];
-        let length = rustix::fs::getxattr(self.brick, self.mark_name("stime"), &mut value).ok()?;
+        let length = rustix::fs::getxattr(self.brick, self.mark_name(kind), &mut value).ok()?;
         let seconds = i32::from_be_bytes(*value.first_chunk()?);
         u64::try_from(seconds).ok().filter(|seconds| length == value.len() && *seconds > 0)
     }
 
     fn stored_cursor(&self) -> Option<Cursor> {
-        let (stored, mark) =
-            (read_cursor(&cursor_path(self.brick, self.session)), self.mark().filter(|_| self.is_taken_over));
+        let (stored, mark) = (
+            read_cursor(&cursor_path(self.brick, self.session)),
+            self.mark("stime").filter(|_| self.is_taken_over),
+        );
         match (stored, mark) {
             // GlusterFS has come further, after a hand-back.
             (Ok(cursor), Some(mark))
@@ -178,6 +193,9 @@ impl Source<'_> {
         let progress =
             changelog::read(self.brick, page.next.changelog, self.runs_glusterfs, &mut page.records)?;
         page.next.changelog = progress.next;
+        if page.is_first() {
+            page.earlier_synced_s = self.mark("entry_stime");
+        }
         page.next.note_stored(self.has_stored_cursor()?);
         page.backlog_bytes = page.backlog_bytes.saturating_add(progress.backlog_bytes);
         page.read_until_s =
@@ -235,11 +253,11 @@ impl Source<'_> {
     /// Whether GlusterFS would miss nothing if it continued the session.
     pub fn is_ready_for_glusterfs(&self) -> bool {
         // After a new id, the mark may lie before changes that no changelog has.
-        let Some(cursor) = self.stored_cursor() else { return self.mark().is_none() };
+        let Some(cursor) = self.stored_cursor() else { return self.mark("stime").is_none() };
         let mut records = Vec::new();
         let rest = journal::read(&self.brick.join(DIRECTORY), cursor.journal, &mut records);
         let can_continue = changelog::history(self.brick)
-            .is_none_or(|it| self.mark().is_some_and(|mark| it.contains(&mark)));
+            .is_none_or(|it| self.mark("stime").is_some_and(|mark| it.contains(&mark)));
         can_continue
             && !cursor.needs_crawl
             && records.is_empty()
@@ -362,5 +380,20 @@ mod tests {
         let stopped = source(brick);
         assert_eq!(drain(&stopped), [Record::Data([1; 16], 0, u64::MAX)]);
         assert_eq!(drain(&stopped), []);
+    }
+
+    #[test]
+    fn a_new_session_learns_how_far_an_earlier_one_had_come() {
+        let brick = tempfile::tempdir().unwrap();
+        let earlier = source(brick.path());
+        write_segment(brick.path(), 0, &[], b"");
+        let first = earlier.read(None, 1000).unwrap();
+        assert_eq!(first.earlier_synced_s, None);
+        if let Err(error) = earlier.confirm(&Cursor { synced_s: Some(900), ..first.next }, &[]) {
+            println!("skip marks: cannot set a trusted xattr: {error}");
+            return;
+        }
+        let later = Source { session: Uuid::max(), ..source(brick.path()) };
+        assert_eq!(later.read(None, 1000).unwrap().earlier_synced_s, Some(900));
     }
 }

@@ -43,7 +43,19 @@ pub enum Contents {
     Damaged {
         since_s: u64,
     },
+    /// The secondary has gone back to what it had at `since_s`. It may have the last copy of what the primary has changed
+    /// or deleted since.
+    Restored {
+        since_s: u64,
+    },
     Copied,
+}
+
+impl Contents {
+    /// Whether the secondary may have files and versions that must outlast the primary's changes.
+    pub(crate) const fn has_own_files(self) -> bool {
+        matches!(self, Self::Mixed { .. } | Self::Restored { .. })
+    }
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -187,6 +199,11 @@ impl Stamps {
         self.newest().is_some_and(|newest| {
             newest.subvolumes != self.by_subvolume.len() || self.by_subvolume.contains(&None)
         })
+    }
+
+    /// Whether a subvolume has returned to a time before the stamp with this serial number.
+    pub(crate) fn has_gone_back(&self, serial: u64) -> bool {
+        self.by_subvolume.iter().flatten().any(|own| own.serial < serial)
     }
 
     /// Whether the volume may lack something that it had when the stamp with this serial number was stored.

@@ -11,7 +11,7 @@ pub enum State {
     Displaced,
     /// The secondary has taken the primary's place. The session halts until it is created again.
     FailedOver,
-    /// The secondary may have files and versions of its own, as in a failback.
+    /// The secondary may have files and versions of its own, as in a failback or after its restore.
     Mixed,
     /// The primary has lost a disk or has been restored, so it may lack files that nobody has deleted.
     PrimaryLost,
@@ -44,6 +44,11 @@ pub enum Lineage {
 }
 
 impl State {
+    /// Whether the secondary may have changes that the primary lacks.
+    pub(crate) const fn is_wary(self) -> bool {
+        matches!(self, Self::Mixed | Self::PrimaryLost)
+    }
+
     /// `contents` is what the session knows now, which the stamps may not say yet.
     pub(crate) fn of(
         primary: Uuid,
@@ -56,7 +61,7 @@ impl State {
             Self::Displaced
         } else if stamps.foreign_write_s.is_some() || protection == Protection::Lifted {
             Self::FailedOver
-        } else if matches!(contents, Contents::Mixed { .. }) {
+        } else if contents.has_own_files() {
             Self::Mixed
         } else if lineage == Lineage::Broken {
             Self::PrimaryLost
@@ -106,6 +111,7 @@ mod tests {
             (&written, Contents::Copied, Absent, Compared, State::FailedOver),
             (&own, Contents::Copied, Lifted, Compared, State::FailedOver),
             (&own, mixed, ReadOnly, Broken, State::Mixed),
+            (&own, Contents::Restored { since_s: 0 }, ReadOnly, Compared, State::Mixed),
             (&unwatched, Contents::Copied, Absent, Broken, State::PrimaryLost),
             (&own, Contents::Copied, ReadOnly, Extended, State::Unproven),
             (&unwatched, Contents::Copied, Absent, Compared, State::Unproven),

@@ -72,8 +72,7 @@ fn contents_are_overwritten_only_if_the_primarys_descend_from_them() {
             assert_eq!(contents_rows(state, version).count(), 1, "{state:?} {version:?}");
             let is_ancestor = match version {
                 Version::Witnessed | Version::Agreed => true,
-                Version::Recent => state != State::Mixed,
-                Version::Whole => TRUSTING.contains(&state),
+                Version::Recent | Version::Whole => TRUSTING.contains(&state),
                 Version::Ahead | Version::Unaccounted => false,
             };
             let may_overwrite = is_ancestor && RUNNING.contains(&state);

@@ -6,6 +6,8 @@ use std::collections::HashSet;
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 
+use crate::State;
+
 /// Smaller files are cheaper to copy again than to remember.
 const REMEMBERED_BYTES_MIN: u64 = 1 << 20;
 const REMEMBERED_MAX: usize = 1 << 20;
@@ -29,10 +31,21 @@ impl Comparison {
         self.witnessed.take();
     }
 
-    /// Whether an inode of the primary has changed in the time for which records are missing.
-    pub(super) fn is_suspect(&self, model: &Iatt, clock_skew_s: u64) -> bool {
-        let latest_s = (model.ctime.max(0) as u64).saturating_add(clock_skew_s);
+    /// Whether an inode has changed in the time for which records are missing.
+    pub(super) fn is_suspect(&self, inode: &Iatt, clock_skew_s: u64) -> bool {
+        let latest_s = (inode.ctime.max(0) as u64).saturating_add(clock_skew_s);
         self.suspect_since_s.is_some_and(|since_s| latest_s >= since_s)
+    }
+
+    /// Whether a file may differ although size and mtime agree. A change that the primary lacks shows only in the copy's ctime.
+    pub(super) fn suspects_either(
+        &self,
+        model: &Iatt,
+        found: &Iatt,
+        state: State,
+        clock_skew_s: u64,
+    ) -> bool {
+        self.is_suspect(model, clock_skew_s) || state.is_wary() && self.is_suspect(found, clock_skew_s)
     }
 
     pub(super) fn is_copied(&self, file: Gfid) -> bool {
@@ -56,5 +69,23 @@ impl Comparison {
         if witnessed.len() < if has_been_kept { REMEMBERED_MAX } else { REMEMBERED_MAX / 2 } {
             witnessed.insert(inode);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recent_change_of_the_copy_counts_where_the_primary_may_lack_it() {
+        let [old, recent] = [100, 995].map(|ctime| Iatt { ctime, ..Iatt::default() });
+        let mut comparison = Comparison::default();
+        comparison.begin_again(Some(1000));
+        for state in [State::Mixed, State::PrimaryLost] {
+            assert!(comparison.suspects_either(&old, &recent, state, 10));
+            assert!(!comparison.suspects_either(&old, &old, state, 10));
+        }
+        assert!(comparison.suspects_either(&recent, &old, State::Mirrored, 10));
+        assert!(!comparison.suspects_either(&old, &recent, State::Mirrored, 10));
     }
 }

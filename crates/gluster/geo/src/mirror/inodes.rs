@@ -92,7 +92,7 @@ impl Mirror<'_> {
         let Some(comparison) = self.comparison else { return false };
         let may_differ = model.size != found.size
             || !has_same_time
-            || comparison.is_suspect(model, self.options.clock_skew_s);
+            || comparison.suspects_either(model, found, self.situation.state, self.options.clock_skew_s);
         may_differ && !comparison.is_copied(model.gfid)
     }
 
@@ -118,7 +118,10 @@ impl Mirror<'_> {
         let written = async {
             if let Some(changes) = changes {
                 self.copy_contents(original, &file, &copy.1, changes).await?;
-                self.copy_metadata(original, copy, true).await.during(Step::SetAttributes)?;
+                // Contents that have turned out to be equal have only been synced.
+                let size = original.attributes.size;
+                let is_written = size != copy.1.size || changes.up_to(size).next().is_some();
+                self.copy_metadata(original, copy, is_written).await.during(Step::SetAttributes)?;
             }
             secondary.fsync(caller, &file, false).await.during(Step::Write)
         };

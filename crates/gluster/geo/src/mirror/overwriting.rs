@@ -65,7 +65,7 @@ impl Mirror<'_> {
                 _ => !was_last_written(found) && mtime(found) > ctime(model),
             };
         // An application's truncation shows in the mtime of a sharded file's base, and need not in that of a shard.
-        let is_wary = matches!(self.situation.state, State::Mixed | State::PrimaryLost);
+        let is_wary = self.situation.state.is_wary();
         let is_longer =
             mtime(found) == mtime(model) && found.size > model.size && (is_wary || !self.options.has_shards);
         let changed_s = (found.ctime.max(0) as u64).saturating_add(self.options.clock_skew_s);

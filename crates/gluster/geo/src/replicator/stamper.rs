@@ -4,15 +4,13 @@ use gluster_client::{Errno, FileSystem};
 use gluster_format::quota;
 use gluster_format::rpc::Caller;
 
+use crate::cursors::SERIAL_LAG_MAX;
 use crate::error::{During, Result, Step};
 use crate::state::Lineage;
 use crate::{Contents, Round, Stamp, Stamps, Volumes};
 
 /// How far the stamp's time may lag while nothing changes.
 const IDLE_INTERVAL_S: u64 = 10;
-
-/// A cursor is stored one round after its stamp.
-const SERIAL_LAG_MAX: u64 = 1;
 
 /// What the stamps have shown at the beginning of a round.
 #[derive(Default)]
@@ -46,6 +44,21 @@ async fn has_quota(volume: &FileSystem) -> Result<bool, Errno> {
 
 async fn both_have_quota(volumes: Volumes<'_>) -> Result<bool, Errno> {
     Ok(has_quota(volumes.primary).await? && has_quota(volumes.secondary).await?)
+}
+
+/// What a secondary has that lacks some of what it had at the stamp `serial`. It is complete up to `since_s`.
+fn contents_after_loss(newest: Contents, stamps: &Stamps, serial: u64, since_s: u64) -> Contents {
+    let mut all = stamps.by_subvolume.iter().flatten().map(|found| found.contents);
+    let own = all.find(|contents| contents.has_own_files());
+    match newest {
+        Contents::Empty => Contents::Empty,
+        _ if stamps.has_gone_back(serial) => Contents::Restored { since_s },
+        Contents::Mixed { .. } | Contents::Restored { .. } => newest,
+        Contents::Damaged { since_s: earlier_s } => {
+            own.unwrap_or(Contents::Damaged { since_s: since_s.min(earlier_s) })
+        }
+        Contents::Copied => own.unwrap_or(Contents::Damaged { since_s }),
+    }
 }
 
 impl Stamper {
@@ -85,9 +98,6 @@ impl Stamper {
             let found = stamps.newest().map_or(0, |stamp| stamp.serial);
             review.has_primary_gone_back =
                 serials.iter().any(|own| own.saturating_add(SERIAL_LAG_MAX) < found);
-            if review.has_primary_gone_back {
-                review.comparisons.push(None);
-            }
         }
         let is_known = stamps
             .newest()
@@ -107,15 +117,22 @@ impl Stamper {
                 } else {
                     round.unstamped
                 };
-                let mut stamp = Self::adopt(round, stamps, unstamped, has_lost);
+                let mut stamp = Self::adopt(round, stamps, unstamped);
+                if has_lost {
+                    let since_s = stamp.complete_s.take().unwrap_or(0);
+                    stamp.contents =
+                        contents_after_loss(stamp.contents, stamps, expected.unwrap_or(0), since_s);
+                }
                 stamp.serial = stamp.serial.max(expected.unwrap_or(0)).max(known.map_or(0, |it| it.serial));
                 match stamp.contents {
                     Contents::Empty => {
                         review.was_empty = true;
                         stamp.contents = Contents::Copied;
                     }
-                    Contents::Mixed { .. } => review.comparisons.push(None),
-                    Contents::Damaged { since_s } => review.comparisons.push(Some(since_s)),
+                    Contents::Mixed { agreed_s } => review.comparisons.push(agreed_s),
+                    Contents::Damaged { since_s } | Contents::Restored { since_s } => {
+                        review.comparisons.push(Some(since_s));
+                    }
                     Contents::Copied => {}
                 }
                 self.is_urgent = stamps.by_subvolume.iter().any(|found| found.as_ref() != Some(&stamp));
@@ -137,7 +154,7 @@ impl Stamper {
     }
 
     /// The stamp that describes the secondary as it is found. `unstamped` holds if it has none.
-    fn adopt(round: Round<'_>, stamps: &Stamps, unstamped: Contents, has_lost: bool) -> Stamp {
+    fn adopt(round: Round<'_>, stamps: &Stamps, unstamped: Contents) -> Stamp {
         let mut stamp = stamps.newest().cloned().unwrap_or_else(|| Stamp {
             primary: round.primary.clone(),
             claim: round.session,
@@ -151,19 +168,6 @@ impl Stamper {
         stamp.subvolumes = stamps.by_subvolume.len();
         stamp.is_released = false;
         stamp.complete_s = stamps.complete_s();
-        if has_lost {
-            let since_s = stamp.complete_s.take().unwrap_or(0);
-            // A subvolume that has been restored brings back what it had then.
-            let all = || stamps.by_subvolume.iter().flatten().map(|found| found.contents);
-            let mixed = all().find(|contents| matches!(contents, Contents::Mixed { .. }));
-            stamp.contents = match stamp.contents {
-                Contents::Empty | Contents::Mixed { .. } => stamp.contents,
-                Contents::Damaged { since_s: earlier_s } => {
-                    mixed.unwrap_or(Contents::Damaged { since_s: since_s.min(earlier_s) })
-                }
-                Contents::Copied => mixed.unwrap_or(Contents::Damaged { since_s }),
-            };
-        }
         stamp
     }
 
@@ -237,5 +241,22 @@ impl Stamper {
         }
         self.stored = Some(stamp.clone());
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stamp::tests::stamp;
+
+    #[test]
+    fn a_restored_secondary_has_files_of_its_own_and_one_with_a_new_disk_has_not() {
+        let contents = |second: Option<Stamp>| {
+            let by_subvolume = vec![Some(stamp(1, 5)), second];
+            let stamps = Stamps { by_subvolume, foreign_write_s: None, is_watched: true };
+            contents_after_loss(Contents::Copied, &stamps, 5, 1004)
+        };
+        assert_eq!(contents(Some(stamp(1, 4))), Contents::Restored { since_s: 1004 });
+        assert_eq!(contents(None), Contents::Damaged { since_s: 1004 });
     }
 }

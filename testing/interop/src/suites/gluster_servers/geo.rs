@@ -306,7 +306,12 @@ fn torn_file() -> anyhow::Result<()> {
     for words in ["delete", "create force", "start"] {
         sites.session(words)?;
     }
-    sites.check_arrival()
+    // The new session cannot tell whether the primary has been restored meanwhile, so it keeps the version that differs.
+    last_copies::on_secondary(
+        &sites,
+        "[ \"$(cat /srv/b?/.lockstep-geo-kept/* | grep -ao -e first -e second)\" = first ]; rm -r /srv/b?/.lockstep-geo-kept",
+    )?;
+    sites.compare()
 }
 
 fn switch_bricks(sites: &Sites, verb: &str) -> anyhow::Result<()> {

@@ -204,7 +204,17 @@ impl Runner {
                 });
             }
         }
+        if disaster == Restore(Site::Near) {
+            self.on_session("a write to the restored primary", async |mount| {
+                publish(&mount.volume(), NAMES[0], 3, true).await;
+            });
+        }
         let repaired = self.on_session("the repair", async |mount| arrive(mount, Site::Near).await);
+        if disaster == Restore(Site::Far) {
+            for name in NAMES {
+                assert_survives(&repaired, &version(name, 1), disaster);
+            }
+        }
         if matches!(disaster, LostDisk(Site::Near) | Restore(Site::Near)) {
             for name in NAMES {
                 let had = contents(&copied, name).expect("the secondary had a version");
