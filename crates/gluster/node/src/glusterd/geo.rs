@@ -20,6 +20,7 @@ mod tunnel;
 mod worker;
 
 pub use admin::GeoAdmin;
+pub use claims::describe as describe_secondary;
 pub use files::{read_sessions, write_sessions};
 pub use keys::release as release_keys;
 pub use participant::{GeoParticipant, GeoReply, GeoRequest};

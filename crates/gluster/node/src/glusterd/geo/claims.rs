@@ -80,7 +80,7 @@ pub fn copies(servers: &Servers, pool: &Pool, name: Option<&str>) -> Vec<CopySta
 }
 
 /// Describes a volume of this pool from its bricks' disks, if it has been a secondary. It need not be started.
-fn describe(servers: &Servers, volume: &Volume) -> Option<CopyStatus> {
+pub fn describe(servers: &Servers, volume: &Volume) -> Option<CopyStatus> {
     let hosts: BTreeSet<Uuid> = volume.bricks.iter().map(|brick| brick.server).collect();
     let request = |_| PeerRequest::Geo(GeoRequest::Stamps { volume: volume.name.clone() });
     let mut bricks: BTreeMap<usize, BrickStamp> = BTreeMap::new();

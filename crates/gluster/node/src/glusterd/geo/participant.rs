@@ -127,7 +127,9 @@ impl GeoParticipant {
         let bricks = volume.bricks.iter().enumerate();
         bricks
             .filter(|(_, brick)| {
-                brick.server == self.local.id && brick_path::is_marked(&brick.path, volume.id)
+                // A restored brick has its snapshot's id until the volume starts.
+                brick.server == self.local.id
+                    && (brick.is_copy() || brick_path::is_marked(&brick.path, volume.id))
             })
             .filter_map(|(position, brick)| {
                 Some((position, BrickStamp::of_directory(Path::new(&brick.path)).ok()?))

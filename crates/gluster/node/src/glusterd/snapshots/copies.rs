@@ -7,6 +7,7 @@ use anyhow::Context;
 use gluster_api::snapshot::REFLINK_DIRECTORY;
 use gluster_api::{Brick, Volume};
 use gluster_format::brick::{GFID, VOLUME_ID, handle};
+use gluster_format::journal::{FOREIGN_WRITE_XATTR, STAMP_XATTR};
 use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 use uuid::Uuid;
@@ -69,6 +70,17 @@ pub fn remove(brick: &Brick) -> anyhow::Result<()> {
     }
 }
 
+/// A clone is a volume of its own, and not the geo-replication secondary that its snapshot was taken of.
+pub fn remove_stamp(root: &Path) -> anyhow::Result<()> {
+    for name in [STAMP_XATTR, FOREIGN_WRITE_XATTR] {
+        match rustix::fs::lremovexattr(root, name) {
+            Err(Errno::NODATA) => {}
+            removed => removed.with_context(|| format!("cannot remove {name} of {}", root.display()))?,
+        }
+    }
+    Ok(())
+}
+
 /// Moves the pending heals of a clone's brick from the old to the new of each pair of brick ids.
 pub fn rename_changelogs(root: &Path, ids: &[(String, String)]) -> anyhow::Result<()> {
     for entry in fs::read_dir(root.join(".glusterfs/indices/xattrop"))? {
@@ -88,4 +100,21 @@ pub fn rename_changelogs(root: &Path, ids: &[(String, String)]) -> anyhow::Resul
         }
     }
     Ok(rustix::fs::syncfs(fs::File::open(root)?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clone_loses_the_stamp_if_it_has_one() {
+        let root = tempfile::tempdir().unwrap();
+        if let Err(errno) = rustix::fs::setxattr(root.path(), STAMP_XATTR, b"{}", XattrFlags::empty()) {
+            println!("skip stamp: cannot set {STAMP_XATTR}: {errno}");
+            return;
+        }
+        remove_stamp(root.path()).unwrap();
+        assert_eq!(rustix::fs::getxattr(root.path(), STAMP_XATTR, &mut [0; 8]), Err(Errno::NODATA));
+        remove_stamp(root.path()).unwrap();
+    }
 }

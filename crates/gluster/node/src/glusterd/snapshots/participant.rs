@@ -384,6 +384,7 @@ impl Participant {
         copies::set_apart(&copy, id)?;
         if !ids.is_empty() {
             lvm::mount(&copy)?;
+            copies::remove_stamp(Path::new(&copy.path))?;
             copies::rename_changelogs(Path::new(&copy.path), &ids)?;
         }
         Ok(BrickReply::Done)

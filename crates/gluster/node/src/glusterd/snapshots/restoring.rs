@@ -6,12 +6,13 @@ use gluster_api::snapshot::Snapshot;
 use gluster_api::{Brick, Refusal, Volume};
 use gluster_conf::options;
 use gluster_engine::pool::{Change, Layout, Pool, Restoration, SnapshotChange, Survey};
+use observe::text::printable;
 use uuid::Uuid;
 
 use super::surveying::{self, Reports};
-use crate::glusterd::brick_directories;
 use crate::glusterd::proposer::{Checks, Proposer};
 use crate::glusterd::servers::{Phase, Servers};
+use crate::glusterd::{brick_directories, geo};
 
 /// Returns the account of what has changed.
 pub fn restore(
@@ -51,6 +52,7 @@ pub fn restore(
     after.apply(&change)?;
     let empty = surveying::empty_bricks(&layout);
     pool.check_bricks(&empty)?;
+    let secondary = geo::describe_secondary(servers, volume).filter(|copy| !copy.is_released);
     let checks = Checks::begin(Some(volume));
     // Each place is on the disk of a brick that the administrator has chosen, so `force` overrides nothing new.
     brick_directories::with_prepared(servers, &empty, volume.id, true, Phase::PreValidation, || {
@@ -62,6 +64,15 @@ pub fn restore(
     lines.extend(describe_settings(volume, after.volume(&volume.name)?));
     for session in pool.sessions_of(&volume.name) {
         lines.push(format!("Once its session runs, geo-replication takes {} back too.", session.secondary));
+    }
+    if let Some(copy) = secondary {
+        lines.push(format!(
+            "Volume {} is the geo-replication secondary of {}. Once that session runs, it makes the volume equal to the \
+             primary again, and moves the restored files that differ to /.lockstep-geo-kept. To use them in place, stop \
+             the session before you start the volume.",
+            volume.name,
+            printable(&copy.primary)
+        ));
     }
     lines.push(format!(
         "Snapshot {name} has become the volume. The former bricks are now snapshot {undo_name}, and must stay on their disks: {}",
