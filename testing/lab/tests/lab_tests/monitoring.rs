@@ -21,11 +21,11 @@ const RESOURCE: &str = r#"resource r0 {
     on b { address 10.1.0.3:7788; }
 }"#;
 
-/// Stands in for `ssh -W [HOST]:PORT`.
+/// Stands in for `ssh -M -L SOCKET:RELAY`, which goes into the background once it listens.
 const SSH: &str = r#"#!/bin/bash
-until [ "$1" = -W ]; do shift; done
-exec 3<>/dev/tcp/10.1.0.2/${2##*:}
-cat <&3 & cat >&3; kill $!"#;
+until [ "$1" = -L ]; do shift || exit 255; done
+setsid -f socat "UNIX-LISTEN:${2%%:*},fork" "UNIX:${2##*:}"
+until [ -S "${2%%:*}" ]; do sleep 0.05; done"#;
 
 #[test]
 fn a_server_with_every_daemon_can_be_monitored() {

@@ -192,12 +192,27 @@ impl Server {
         let readable = self.run(&format!("{find} -type f -perm /044 -exec grep -aH '' {{}} +"));
         assert_eq!(readable.lines().find(|line| self.has_secret(line)), None);
         for socket in self.run(&format!("{find} -type s -perm /077")).lines() {
+            if socket.starts_with("/run/gluster/relays/") {
+                self.relay_serves_only_root(socket);
+                continue;
+            }
             let greeting = self.run(&with_role("nothing", &format!(r#"socat -T 60 -u 'UNIX:"{socket}"' -"#)));
             assert_eq!(
                 greeting, "LKSTPctl\0\x01\0\x01\0\0\0\x02",
                 "{socket} must refuse users without a role"
             );
         }
+    }
+
+    /// Any user can connect to a geo-replication relay. It refuses them this volume, which needs a privileged port.
+    fn relay_serves_only_root(&self, socket: &str) {
+        self.run(r#"printf '\0\0\0\11"volfile"' > /run/request; chmod 644 /run/request"#);
+        let ask = format!("socat -t 60 - UNIX:{socket} < /run/request");
+        let for_root = self.run(&ask);
+        assert!(for_root.contains("option password"), "{for_root}");
+        let for_others = self.run(&with_role("nothing", &ask));
+        assert!(for_others.contains("root has not admitted this account"), "{for_others}");
+        assert!(!for_others.contains("password") && !self.has_secret(&for_others), "{for_others}");
     }
 
     fn listeners_are_the_documented_ones(&self) {
