@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use gluster_format::Gfid;
-use gluster_format::open_flags::{O_RDWR, O_WRONLY, OpenFlags};
+use gluster_format::open_flags::{O_APPEND, O_RDWR, O_WRONLY, OpenFlags};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
@@ -145,8 +145,19 @@ impl OpenInodes {
 
     /// Whether a client has the file open for writing.
     pub fn has_writer(&self, gfid: &Gfid) -> bool {
-        let is_writer = |file: &Arc<OpenFile>| file.opener.flags.intersects(O_WRONLY | O_RDWR);
-        self.state().by_gfid.get(gfid).is_some_and(|files| files.iter().any(is_writer))
+        self.has_opener(gfid, |flags| flags.intersects(O_WRONLY | O_RDWR))
+    }
+
+    /// Like [`Self::has_writer`], but without the descriptors that only append, as those of logs do.
+    pub fn has_overwriter(&self, gfid: &Gfid) -> bool {
+        self.has_opener(gfid, |flags| flags.intersects(O_WRONLY | O_RDWR) && !flags.intersects(O_APPEND))
+    }
+
+    fn has_opener(&self, gfid: &Gfid, is_meant: impl Fn(OpenFlags) -> bool) -> bool {
+        self.state()
+            .by_gfid
+            .get(gfid)
+            .is_some_and(|files| files.iter().any(|file| is_meant(file.opener.flags)))
     }
 
     /// Each open inode with its number of descriptors, ordered by gfid.

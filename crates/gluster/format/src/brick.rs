@@ -29,6 +29,10 @@ pub const PROTECT_WRITES: &str = "trusted.glusterfs.protect.writes";
 /// The xdata key that makes Lockstep's bricks flush the inode before they answer an XATTROP. Upstream ignores it.
 pub const SYNC_XATTROP: &str = "lockstep.sync-xattrop";
 
+/// The xdata key with which a LOOKUP asks whether a client has the file open for writing, other than with
+/// `O_APPEND`. GlusterFS's bricks ignore it.
+pub const HAS_OVERWRITER: &str = "lockstep.has-overwriter";
+
 /// `GF_UNLINKED_LOOKUP`: the xdata key with which a LOOKUP by gfid also finds a file that is unlinked but still
 /// open. Clients keep the shards of such a file.
 pub const UNLINKED_LOOKUP: &str = "unlinked-lookup";

@@ -19,7 +19,8 @@ pub struct Batch {
     pub(crate) inodes: BTreeMap<Gfid, Vec<Range<u64>>>,
 }
 
-fn add_range(ranges: &mut Vec<Range<u64>>, new: Range<u64>) {
+/// Keeps `ranges` sorted, and merges those that touch.
+pub fn add_range(ranges: &mut Vec<Range<u64>>, new: Range<u64>) {
     if new.is_empty() {
         return;
     }
@@ -33,6 +34,10 @@ fn add_range(ranges: &mut Vec<Range<u64>>, new: Range<u64>) {
 impl Batch {
     pub(crate) fn of_names(entries: BTreeSet<Entry>) -> Self {
         Self { entries, inodes: BTreeMap::new() }
+    }
+
+    pub(crate) fn of_inode(gfid: Gfid, ranges: &[Range<u64>]) -> Self {
+        Self { entries: BTreeSet::new(), inodes: [(gfid, ranges.to_vec())].into() }
     }
 
     /// `data_bricks` is the number of bricks that a stripe is spread over, if the volume is dispersed.

@@ -39,6 +39,9 @@ pub struct Place {
 pub struct BrickPage {
     pub page: Page,
     pub is_running: bool,
+    /// Its index lists files that another brick of its set has yet to get.
+    #[serde(default)]
+    pub has_pending_heals: bool,
 }
 
 /// The page of each brick, in the volume's order, or why there is none.
@@ -55,6 +58,10 @@ pub struct UnreadSet {
 /// The pages that have been read, each with its brick's position.
 pub fn successful(pages: &Pages) -> impl Iterator<Item = (usize, &Page)> {
     pages.iter().enumerate().filter_map(|(at, read)| Some((at, &read.as_ref().ok()?.page)))
+}
+
+fn was_interrupted(page: &Page) -> bool {
+    page.next.was_down || page.records.contains(&Record::Gap)
 }
 
 impl Layout {
@@ -104,6 +111,19 @@ impl Layout {
         self.sets().filter_map(newest).collect()
     }
 
+    /// The positions of the bricks that were down, and may not have been healed since.
+    pub(crate) fn unhealed(&self, pages: &Pages) -> Vec<usize> {
+        let has_pending_heals = |at: usize| pages[at].as_ref().is_ok_and(|read| read.has_pending_heals);
+        let is_blamed = |at: usize| {
+            let first = at - at % self.set_size;
+            (first..first + self.set_size).any(|other| other != at && has_pending_heals(other))
+        };
+        successful(pages)
+            .filter(|(at, page)| was_interrupted(page) && is_blamed(*at))
+            .map(|(at, _)| at)
+            .collect()
+    }
+
     /// The serial number of the last stamp whose changes all sets can have, as far as they depend on some of their
     /// replicas. A later stamp shows that a set has fallen back to a stale one.
     pub(crate) fn surviving_serial(&self, pages: &Pages) -> Option<u64> {
@@ -112,8 +132,7 @@ impl Layout {
         }
         let of_brick = |at: usize| {
             let page = &pages[at].as_ref().ok().filter(|read| read.is_running)?.page;
-            let was_interrupted = page.next.was_down || page.records.contains(&Record::Gap);
-            Some(page.next.serial?.saturating_add(if was_interrupted { 0 } else { SERIAL_LAG_MAX }))
+            Some(page.next.serial?.saturating_add(if was_interrupted(page) { 0 } else { SERIAL_LAG_MAX }))
         };
         let of_set = |set: Range<usize>| {
             let serials: Vec<Option<u64>> =
@@ -165,6 +184,13 @@ impl Cursors {
         self.seen.insert(position)
     }
 
+    /// Follows a round in which the brick's server has not answered, so that the brick may have missed changes.
+    pub fn note_unread(&mut self, position: usize) {
+        if let Some(cursor) = self.applied.get_mut(&position) {
+            cursor.was_down = true;
+        }
+    }
+
     pub fn advance(&mut self, position: usize, cursor: Cursor) {
         self.applied.insert(position, cursor);
     }
@@ -190,7 +216,11 @@ mod tests {
                 has_journal: true,
                 earlier_synced_s: None,
             };
-            if letter == '-' { Err(String::new()) } else { Ok(BrickPage { page, is_running: true }) }
+            if letter == '-' {
+                Err(String::new())
+            } else {
+                Ok(BrickPage { page, is_running: true, has_pending_heals: false })
+            }
         };
         let pages: Pages = bricks.replace(' ', "").chars().map(page).collect();
         let set_size = bricks.find(' ').unwrap_or(bricks.len());
@@ -224,7 +254,7 @@ mod tests {
                 has_journal: true,
                 earlier_synced_s: None,
             };
-            BrickPage { page, is_running }
+            BrickPage { page, is_running, has_pending_heals: false }
         };
         let layout = Layout { version: 0, bricks: 2, set_size: 2, arbiters: Vec::new(), data_bricks: None };
         let stale = brick(Some(4), true, true);
@@ -235,5 +265,10 @@ mod tests {
         assert_eq!(beside_stale(Ok(brick(Some(5), false, true))), None);
         let steady = Ok(brick(Some(4), false, true));
         assert_eq!(layout.surviving_serial(&vec![Err(String::new()), steady]), Some(5), "its cursor may lag");
+
+        let healer = BrickPage { has_pending_heals: true, ..brick(Some(5), false, true) };
+        assert_eq!(layout.unhealed(&vec![Ok(healer.clone()), Ok(stale.clone())]), [1]);
+        assert_eq!(layout.unhealed(&vec![Ok(brick(Some(5), false, true)), Ok(stale.clone())]), [0; 0]);
+        assert_eq!(layout.unhealed(&vec![Ok(healer), Ok(brick(Some(5), false, true))]), [0; 0]);
     }
 }

@@ -6,18 +6,23 @@
 mod aside;
 mod comparison;
 mod contents;
+mod differences;
 mod inodes;
 mod metadata;
 mod names;
 mod overwriting;
 mod partial_copies;
+mod patching;
 mod removal;
 mod replacement;
+mod rewrites;
+mod shards;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use futures_util::lock::Mutex;
 use futures_util::{StreamExt, stream};
 use gluster_format::Gfid;
 
@@ -28,9 +33,11 @@ use crate::paths::Location;
 use crate::watch::Watch;
 use crate::{State, Volumes};
 pub use comparison::Comparison;
-use inodes::Mirrored;
+use inodes::{Mirrored, Progress, Update};
 use names::Postponed;
 use partial_copies::PartialCopies;
+use patching::PatchAttempts;
+use rewrites::Rewrites;
 
 /// A session's settings.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +93,10 @@ pub struct Outcome {
 /// What lasts from one batch to the next.
 pub struct Memory {
     pub partial_copies: PartialCopies,
+    patch_attempts: PatchAttempts,
+    pub rewrites: Rewrites,
+    /// The shards of files that have been removed from the secondary.
+    pub lost_shards: RefCell<BTreeSet<Entry>>,
     /// Set while inodes may be in `.lockstep-geo-moving`.
     has_parked: Cell<bool>,
     /// How many inodes have gone to `.lockstep-geo-kept`.
@@ -94,7 +105,14 @@ pub struct Memory {
 
 impl Default for Memory {
     fn default() -> Self {
-        Self { partial_copies: PartialCopies::default(), has_parked: true.into(), kept: Cell::default() }
+        Self {
+            partial_copies: PartialCopies::default(),
+            patch_attempts: PatchAttempts::default(),
+            rewrites: Rewrites::default(),
+            lost_shards: RefCell::default(),
+            has_parked: true.into(),
+            kept: Cell::default(),
+        }
     }
 }
 
@@ -106,6 +124,7 @@ impl Memory {
     /// Must follow a loss of records, or of anything on the secondary.
     pub fn forget_secondary(&self) {
         self.partial_copies.clear();
+        self.patch_attempts.clear();
         self.has_parked.set(true);
     }
 }
@@ -156,6 +175,7 @@ impl Mirror<'_> {
         for gfid in self.touched.take() {
             inodes.entry(gfid).or_default();
         }
+        Box::pin(self.cover_truncated(&mut inodes, &mut postponed)).await?;
         // These directories get their times after their last change.
         for directory in postponed.directories() {
             inodes.remove(&directory);
@@ -173,18 +193,49 @@ impl Mirror<'_> {
         self.name_missing(missing.copied()).await
     }
 
-    /// The result omits the inodes that have failed.
+    /// The result omits the inodes that have failed or wait.
     async fn mirror_inodes(&self, inodes: &Inodes) -> Result<BTreeMap<Gfid, Mirrored>> {
         let mut done = BTreeMap::new();
         let outcomes =
             self.each(inodes, async |(gfid, ranges)| self.mirror_inode(**gfid, ranges).await).await?;
+        let mut updates = Vec::new();
         for ((gfid, ranges), outcome) in outcomes {
             match outcome {
-                Ok(mirrored) => _ = done.insert(*gfid, mirrored),
+                Ok(Progress::Done(Mirrored::Waiting)) => {
+                    self.memory.rewrites.add_changes(Batch::of_inode(*gfid, ranges));
+                }
+                Ok(Progress::Done(mirrored)) => _ = done.insert(*gfid, mirrored),
+                Ok(Progress::NeedsPatch(update)) => updates.push(*update),
                 Err(error) => self.fail_inode(*gfid, ranges, error),
             }
         }
+        let patched = Box::pin(self.patch_files(updates)).await?;
+        done.extend(patched.into_iter().map(|gfid| (gfid, Mirrored::Equal)));
         Ok(done)
+    }
+
+    /// Returns the inodes that have not failed.
+    async fn patch_files(&self, updates: Vec<Update<'_>>) -> Result<Vec<Gfid>> {
+        let mut files: BTreeMap<Gfid, Mutex<Vec<Update<'_>>>> = BTreeMap::new();
+        for (update, file) in self.each(updates, async |update| self.file_of(update).await).await? {
+            match file {
+                Ok(file) => files.entry(file).or_default().get_mut().push(update),
+                Err(error) => self.fail_inode(update.copy.0.gfid, &update.recorded, error),
+            }
+        }
+        let patch = async |(file, pieces): &(Gfid, Mutex<Vec<Update<'_>>>)| {
+            self.patch_file(*file, &mut pieces.lock().await).await
+        };
+        let mut patched = Vec::new();
+        for ((_, pieces), outcome) in self.each(files, patch).await? {
+            for Update { copy: (inode, _), recorded, .. } in pieces.into_inner() {
+                match outcome {
+                    Ok(()) => patched.push(inode.gfid),
+                    Err(error) => self.fail_inode(inode.gfid, &recorded, error),
+                }
+            }
+        }
+        Ok(patched)
     }
 
     async fn mirror_touched(&self) -> Result<()> {
@@ -233,7 +284,7 @@ impl Mirror<'_> {
 
     fn fail_inode(&self, gfid: Gfid, ranges: &[Range<u64>], error: Error) {
         let mut outcome = self.outcome.borrow_mut();
-        outcome.failed.absorb(Batch { entries: BTreeSet::new(), inodes: [(gfid, ranges.to_vec())].into() });
+        outcome.failed.absorb(Batch::of_inode(gfid, ranges));
         outcome.failure = Some(Failure { subject: Subject::Inode(gfid), error });
     }
 

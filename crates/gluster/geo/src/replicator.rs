@@ -56,6 +56,8 @@ pub struct Work {
     serials: Vec<u64>,
     /// The serial number of the last stamp whose changes the running replicas can have, if others are missing.
     surviving_serial: Option<u64>,
+    /// The positions of the replicas that run again, but may still lack changes.
+    unhealed: Vec<usize>,
 }
 
 impl Work {
@@ -181,7 +183,8 @@ impl Replicator {
         let read_until_s = if self.report.backlog_bytes == 0 { times.min() } else { None };
         let serials = layout.serials(&pages);
         let surviving_serial = layout.surviving_serial(&pages);
-        Ok(Some(Work { batch, pages, read_until_s, synced_s, serials, surviving_serial }))
+        let unhealed = layout.unhealed(&pages);
+        Ok(Some(Work { batch, pages, read_until_s, synced_s, serials, surviving_serial, unhealed }))
     }
 
     /// Acts on what an earlier process has stored in a cursor.
@@ -291,7 +294,9 @@ impl Replicator {
             self.backlog.note_unsealed(has_changed);
             return Err(fault_at(volumes, ROOT, error).await);
         }
-        self.advance_cursors(&work.pages);
+        // A loss that has been noticed must not begin a comparison in every round.
+        let unhealed = if situation.state.is_wary() { &[][..] } else { &work.unhealed };
+        self.advance_cursors(&work.pages, unhealed);
         match continued {
             Err(failure) => Err(Fault::Failed(volumes.explain(&failure).await)),
             Ok(()) if work.read_until_s.is_none() || self.backlog.can_go_on() => Ok(Pace::Busy),
@@ -357,14 +362,17 @@ impl Replicator {
     }
 
     /// Moves on past pages whose records have been applied, or are among the failures.
-    fn advance_cursors(&mut self, pages: &Pages) {
+    fn advance_cursors(&mut self, pages: &Pages, unhealed: &[usize]) {
         for (position, read) in pages.iter().enumerate() {
-            let Ok(read) = read else { continue };
+            let Ok(read) = read else {
+                self.cursors.note_unread(position);
+                continue;
+            };
             // A brick that is down may have lost records of any time since it was last read.
             let is_current = read.is_running && self.backlog.is_settled() && read.page.backlog_bytes == 0;
             let mut cursor = self.cursor_after(&read.page, is_current.then_some(read.page.read_until_s));
-            cursor.was_down = !read.is_running;
-            if read.is_running {
+            cursor.was_down = !read.is_running || unhealed.contains(&position);
+            if !cursor.was_down {
                 cursor.serial = self.stamper.serial().or(cursor.serial);
             }
             self.cursors.advance(position, cursor);

@@ -43,7 +43,7 @@ pub struct Cursor {
     /// The serial number of a stamp that all subvolumes of the secondary have stored.
     #[serde(default)]
     pub(crate) serial: Option<u64>,
-    /// The brick did not run in the last round, so `serial` is that of the last changes that it has.
+    /// The brick did not run in the last round, or has not been healed since, so `serial` is that of the last changes that it has.
     #[serde(default)]
     pub(crate) was_down: bool,
 }

@@ -22,6 +22,14 @@ impl<'a> Watch<'a> {
         Self { round, claim, checked_s: Mutex::new((round.now_s)()), has_lost_secondary: false.into() }
     }
 
+    pub const fn round(&self) -> Round<'a> {
+        self.round
+    }
+
+    pub const fn claim(&self) -> Uuid {
+        self.claim
+    }
+
     /// # Errors
     /// EINTR or ENOTCONN, if the round must end. The next round finds the reason.
     pub async fn check(&self) -> Result<(), Errno> {

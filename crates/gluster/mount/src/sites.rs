@@ -54,6 +54,19 @@ impl Site {
         })
     }
 
+    /// Connects to a volume of this site, with the rights of geo-replication.
+    ///
+    /// # Errors
+    /// If this client cannot serve the volfile.
+    pub fn local(name: &str, volfile: &str) -> io::Result<Self> {
+        Self::connect(&Executor::default(), name, volfile, None)
+    }
+
+    /// Runs an operation, and blocks.
+    pub fn run<T>(&self, operation: impl Future<Output = T>) -> T {
+        self.graph.executor.run(operation)
+    }
+
     pub const fn file_system(&self) -> &FileSystem {
         &self.graph.file_system
     }
@@ -109,6 +122,6 @@ impl Sites {
 
     /// Runs an operation on either volume or on both, and blocks.
     pub fn run<T>(&self, operation: impl Future<Output = T>) -> T {
-        self.primary.graph.executor.run(operation)
+        self.primary.run(operation)
     }
 }

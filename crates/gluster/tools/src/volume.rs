@@ -89,7 +89,10 @@ fn execute_and_format(gluster: &Cli, request: &Request, words: &Messages<'_>) ->
     if let Ok(Some(remark)) = &outcome
         && matches!(
             request,
-            Request::AddBricks { .. } | Request::ReplaceBrick { .. } | Request::CommitBrick { .. }
+            Request::Start { .. }
+                | Request::AddBricks { .. }
+                | Request::ReplaceBrick { .. }
+                | Request::CommitBrick { .. }
         )
     {
         eprintln!("{remark}");

@@ -2,6 +2,7 @@
 
 mod comparison;
 mod disasters;
+mod overwriting;
 
 use std::io;
 use std::ops::Range;
@@ -53,6 +54,10 @@ impl Shape {
     }
 
     fn secondary_graph(&self) -> Graph {
+        Graph::read(&self.secondary_volfile()).expect("a volfile")
+    }
+
+    fn secondary_volfile(&self) -> String {
         let replicas = self.secondary.expect("the volume has a session").replicas;
         let (mut text, mut names) = (String::new(), Vec::new());
         for brick in self.secondary_bricks() {
@@ -72,7 +77,7 @@ impl Shape {
         }
         text +=
             &format!("volume s-dht\n type cluster/distribute\n subvolumes {}\nend-volume\n", names.join(" "));
-        Graph::read(&text).expect("a volfile")
+        text
     }
 }
 
@@ -147,7 +152,13 @@ impl World {
             Page::of_journal(&server.disk, cursor.or_else(|| stored.clone()), now_s).expect("a working disk");
         page.next.note_stored(stored.is_some());
         page.read_until_s = server.records.flushed_s;
-        Ok(BrickPage { page, is_running: server.brick.is_some() })
+        let has_pending_heals = server.disk.inspect(|image| {
+            let index = image.find(ROOT, b".glusterfs/indices/xattrop");
+            index.is_ok_and(|it| {
+                image.nodes[it].entries.iter().any(|entry| Uuid::try_parse_ascii(&entry.name).is_ok())
+            })
+        });
+        Ok(BrickPage { page, is_running: server.brick.is_some(), has_pending_heals })
     }
 }
 
@@ -268,6 +279,31 @@ impl<'a> Session<'a> {
             self.replicator.rewind();
         }
         outcome
+    }
+
+    /// Cuts the link after a random number of calls, and restores it once the round has ended.
+    async fn break_link_in_a_round(&mut self) {
+        let mount = self.mount;
+        self.flush_journals();
+        let far = Site::Far.bricks(&mount.world().shape);
+        let calls_until_cut = mount.random(400);
+        let mut calls = 0;
+        let client = mount.client();
+        mount.world().fault_trigger = Some(Box::new(move |world, _, brick, _| {
+            calls += u64::from(far.contains(&brick));
+            if calls > calls_until_cut {
+                far.clone().for_each(|brick| world.cut(client, brick));
+            }
+            calls > calls_until_cut
+        }));
+        // The round fails unless it ends before the cut.
+        let _ = self.round().await;
+        self.store_cursors();
+        mount.world().fault_trigger = None;
+        let outage = mount.world().shape.outage;
+        mount.sleep(outage + 20 * MS).await;
+        mount.world().restore_connections();
+        comparison::heal_secondary(mount).await;
     }
 
     /// Or a successor would repeat records, and so cover up what this process has missed.

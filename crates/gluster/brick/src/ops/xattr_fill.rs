@@ -93,6 +93,10 @@ impl XdataFiller {
                 OPEN_FDS | ACTIVE_FDS => {
                     reply_xdata.push(key.to_vec(), Value::Uint(self.store.open_inodes().count(&gfid) as u64));
                 }
+                key if key == brick::HAS_OVERWRITER.as_bytes() => {
+                    let has_overwriter = self.store.open_inodes().has_overwriter(&gfid);
+                    reply_xdata.push(key.to_vec(), Value::Uint(has_overwriter.into()));
+                }
                 key if key == quota::ANCESTRY_PATH.as_bytes() => {
                     if let Ok(path) = self.store.ancestry_path(object, gfid) {
                         reply_xdata.push(key.to_vec(), Value::text(path));

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use gluster_format::Gfid;
+use gluster_format::brick::HAS_OVERWRITER;
 use gluster_format::dict::{Dict, Value};
+use gluster_format::fop::{Lookup, PrePost, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::FileSystem;
+use crate::brick_set::BrickSet;
 use crate::shard_names::XATTRS;
 use crate::volume::GFID_REQUEST_KEY;
 use crate::{Errno, Inode, Result};
@@ -61,6 +64,20 @@ impl FileSystem {
     /// Each brick's own value of an xattr of the root, by subvolume.
     pub async fn root_xattr_by_brick(&self, name: &[u8]) -> Vec<Vec<Result<Vec<u8>>>> {
         self.volume.metadata().root_xattr_by_brick(name).await
+    }
+
+    /// Whether a brick says that some client has the file open for writing, and not only for appending.
+    pub async fn has_overwriter(&self, file: &Inode) -> bool {
+        let subvolume = &self.volume.subvolumes()[file.subvolume()];
+        let xdata: Dict<'_> = Dict::from_iter([(HAS_OVERWRITER.as_bytes(), Value::Uint(1))]);
+        let request =
+            |_| Request::Lookup(Lookup { gfid: file.gfid, xdata: xdata.clone(), ..Lookup::default() });
+        let all = BrickSet::first(subvolume.member_count());
+        let replies = subvolume.call(all, &Caller::default(), &[], request).await;
+        replies.successes().any(|(_, answer)| {
+            let decoded = answer.decode::<Reply<'_, PrePost>>();
+            decoded.is_ok_and(|(reply, _)| reply.xdata.number(HAS_OVERWRITER) == Some(1))
+        })
     }
 
     /// Whether this is a hidden directory in which self-heal keeps inodes. Only some subvolumes have it.

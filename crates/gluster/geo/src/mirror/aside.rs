@@ -33,8 +33,6 @@ pub fn aside_name(gfid: Gfid, name: &[u8]) -> Vec<u8> {
 impl Mirror<'_> {
     /// Creates the directory if need be.
     pub(super) async fn aside_directory(&self, aside: Aside) -> Result<Arc<Inode>, Errno> {
-        let secondary = self.volumes.secondary;
-        let caller = &Caller::default();
         let name = match aside {
             Aside::Parked => {
                 self.memory.has_parked.set(true);
@@ -42,12 +40,19 @@ impl Mirror<'_> {
             }
             Aside::Kept => KEPT,
         };
-        let root = secondary.root(caller).await?;
-        if let Some((directory, _)) = unless_missing(secondary.lookup(caller, &root, name).await)? {
+        let root = self.volumes.secondary.root(&Caller::default()).await?;
+        self.private_directory(&root, name).await
+    }
+
+    /// Finds or creates a directory that only root can enter.
+    pub(super) async fn private_directory(&self, parent: &Inode, name: &[u8]) -> Result<Arc<Inode>, Errno> {
+        let secondary = self.volumes.secondary;
+        let caller = &Caller::default();
+        if let Some((directory, _)) = unless_missing(secondary.lookup(caller, parent, name).await)? {
             return Ok(directory);
         }
-        let made = match secondary.mkdir(caller, &root, name, (0o700, 0)).await {
-            Err(Errno::EXIST) => secondary.lookup(caller, &root, name).await,
+        let made = match secondary.mkdir(caller, parent, name, (0o700, 0)).await {
+            Err(Errno::EXIST) => secondary.lookup(caller, parent, name).await,
             made => made,
         };
         made.map(|(directory, _)| directory)

@@ -12,18 +12,14 @@ use gluster_format::rpc::Caller;
 use super::Mirror;
 use super::metadata::Xattrs;
 use crate::error::{During, Result, Step};
-use crate::volumes::Found;
 
-const BLOCK_BYTES: u64 = 1 << 20;
+pub const BLOCK_BYTES: u64 = 1 << 20;
 
 /// How many blocks of one file are on their way at once.
 const WINDOW: usize = 4;
 
 /// A run of zeros this long becomes a hole.
 const HOLE_BYTES: usize = 64 << 10;
-
-/// How much of a file is compared first.
-const PROBE_BYTES: u64 = 4 << 10;
 
 /// What an inode of the secondary is made equal to.
 pub struct Original<'a> {
@@ -34,7 +30,7 @@ pub struct Original<'a> {
 }
 
 impl Original<'_> {
-    async fn open(&self) -> Result<Arc<Handle>, Errno> {
+    pub async fn open(&self) -> Result<Arc<Handle>, Errno> {
         self.volume.open(&Caller::default(), Arc::clone(&self.inode), O_RDONLY).await
     }
 }
@@ -45,11 +41,23 @@ pub struct Changes {
     pub ranges: Vec<Range<u64>>,
     /// All from this offset on.
     pub rest: u64,
+    /// If the files have been compared, only these parts of the rest.
+    pub differing: Option<Vec<Range<u64>>>,
 }
 
 impl Changes {
+    pub const fn starting_at(rest: u64) -> Self {
+        Self { ranges: Vec::new(), rest, differing: None }
+    }
+
+    pub const fn only(ranges: Vec<Range<u64>>) -> Self {
+        Self { ranges, rest: u64::MAX, differing: None }
+    }
+
     pub fn up_to(&self, end: u64) -> impl Iterator<Item = Range<u64>> {
-        let all = self.ranges.iter().cloned().chain(std::iter::once(self.rest..end));
+        let whole_rest = self.differing.is_none().then_some(self.rest..end);
+        let differing = self.differing.iter().flatten().map(|range| range.start.max(self.rest)..range.end);
+        let all = self.ranges.iter().cloned().chain(whole_rest).chain(differing);
         all.map(move |range| range.start..range.end.min(end)).filter(|range| !range.is_empty())
     }
 }
@@ -70,12 +78,12 @@ fn blocks(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         .take_while(|it| !it.is_empty())
 }
 
-const fn has_holes(file: &Iatt) -> bool {
+pub const fn has_holes(file: &Iatt) -> bool {
     file.blocks.saturating_mul(512) < file.size
 }
 
 /// The end of the hole at `start`, as far as it is known.
-async fn next_data(volume: &FileSystem, file: &Handle, start: u64) -> u64 {
+pub async fn next_data(volume: &FileSystem, file: &Handle, start: u64) -> u64 {
     match volume.seek(&Caller::default(), file, start, false).await {
         Err(Errno::NXIO) => u64::MAX,
         data => data.unwrap_or(start).max(start),
@@ -199,10 +207,11 @@ impl Mirror<'_> {
                     let end = data.saturating_add(durable_bytes - unsynced_bytes).min(range.end);
                     copy(std::mem::replace(&mut range.start, end)..end).await?;
                     unsynced_bytes += end - data;
-                    // A duplicate under another gfid is not resumed.
-                    if unsynced_bytes == durable_bytes && end < model.size && found.gfid == model.gfid {
+                    if unsynced_bytes == durable_bytes && end < model.size {
                         secondary.fsync(caller, to, true).await.during(Step::Write)?;
-                        self.memory.partial_copies.advance(model.gfid, end, end > changes.rest);
+                        // No record names a file under another gfid, so it is always filled from its beginning.
+                        let is_whole = end > changes.rest || found.gfid != model.gfid;
+                        self.memory.partial_copies.advance(found.gfid, end, is_whole);
                     }
                     unsynced_bytes %= durable_bytes;
                 }
@@ -221,53 +230,13 @@ impl Mirror<'_> {
         if std::ptr::eq(volume, self.volumes.primary) { Step::ReadPrimary } else { Step::ReadSecondary }
     }
 
-    async fn read_block(&self, volume: &FileSystem, file: &Handle, block: &Range<u64>) -> Result<Vec<u8>> {
+    pub(super) async fn read_block(
+        &self,
+        volume: &FileSystem,
+        file: &Handle,
+        block: &Range<u64>,
+    ) -> Result<Vec<u8>> {
         let read = volume.read(&Caller::default(), file, block.start, (block.end - block.start) as u32).await;
         Ok(read.during(self.read_step(volume))?.bytes().to_vec())
-    }
-
-    /// Whether the changes would alter any byte that the copy has.
-    pub(super) async fn differs(
-        &self,
-        original: &Original<'_>,
-        (copy, found): &Found,
-        changes: &Changes,
-    ) -> Result<bool> {
-        let secondary = self.volumes.secondary;
-        let compare = async |from: &Handle, to: &Handle| {
-            // Most rewritten files differ at their beginning.
-            let mut block_bytes = PROBE_BYTES;
-            for mut range in changes.up_to(found.size) {
-                loop {
-                    self.watch.check().await?;
-                    if has_holes(&original.attributes) && has_holes(found) {
-                        let data = next_data(original.volume, from, range.start).await;
-                        range.start = data.min(next_data(secondary, to, range.start).await);
-                    }
-                    if range.is_empty() {
-                        break;
-                    }
-                    let block = range.start..range.end.min(range.start.saturating_add(block_bytes));
-                    let wanted = self.read_block(original.volume, from, &block).await?;
-                    if wanted != self.read_block(secondary, to, &block).await? {
-                        return Ok(true);
-                    }
-                    range.start = block.end;
-                    block_bytes = BLOCK_BYTES;
-                }
-            }
-            Ok(false)
-        };
-        let from = original.open().await.during(Step::ReadPrimary)?;
-        let differs = match secondary.open(&Caller::default(), Arc::clone(copy), O_RDONLY).await {
-            Ok(to) => {
-                let differs = compare(&from, &to).await;
-                secondary.release(&to).await;
-                differs
-            }
-            Err(errno) => Err(errno).during(Step::ReadSecondary),
-        };
-        original.volume.release(&from).await;
-        differs
     }
 }

@@ -15,6 +15,7 @@ use gluster_format::rpc::Caller;
 use super::Mirror;
 use super::contents::{Changes, Original};
 use super::metadata::{is_file, permissions};
+use super::overwriting::Cover;
 use crate::error::{During, Result, Step};
 use crate::volumes::Found;
 
@@ -25,45 +26,89 @@ pub enum Mirrored {
     Gone,
     /// The secondary lacks the inode. It is copied whole when it gets a name.
     Missing,
+    /// A program is rewriting the file, and the secondary keeps its old version meanwhile.
+    Waiting,
 }
 
-impl Mirror<'_> {
-    pub(super) async fn mirror_inode(&self, gfid: Gfid, ranges: &[Range<u64>]) -> Result<Mirrored> {
+/// A file whose copy is about to be brought up to date.
+pub struct Update<'a> {
+    pub original: Original<'a>,
+    pub copy: Found,
+    pub recorded: Vec<Range<u64>>,
+    pub changes: Changes,
+    pub has_new_data: bool,
+}
+
+impl Update<'_> {
+    /// Whether it replaces bytes that the copy has.
+    pub fn overwrites(&self) -> bool {
+        let size = self.original.attributes.size;
+        let first = self.changes.up_to(size).next();
+        first.is_some_and(|range| range.start < self.copy.1.size)
+    }
+}
+
+pub enum Progress<'a> {
+    Done(Mirrored),
+    /// The file's other pieces may need the same patch, so nothing has been written yet.
+    NeedsPatch(Box<Update<'a>>),
+}
+
+impl<'a> Mirror<'a> {
+    pub(super) async fn mirror_inode(&self, gfid: Gfid, ranges: &[Range<u64>]) -> Result<Progress<'a>> {
         let volumes = self.volumes;
         let Some((inode, model)) = volumes.describe(volumes.primary, gfid).await.during(Step::ReadPrimary)?
         else {
-            return Ok(Mirrored::Gone);
+            return Ok(Progress::Done(Mirrored::Gone));
         };
         let Some(copy) = volumes.describe(volumes.secondary, gfid).await.during(Step::ReadSecondary)? else {
-            return Ok(Mirrored::Missing);
+            return Ok(Progress::Done(Mirrored::Missing));
         };
         // The file may be deleted while its contents are copied, and can then be read only through a descriptor.
         let xattrs = self.xattrs(volumes.primary, &inode, &model).await.during(Step::ReadPrimary)?;
         let original = Original { volume: volumes.primary, inode, attributes: model, xattrs };
         if is_file(&original.attributes) {
-            Box::pin(self.mirror_file(&original, &copy, ranges)).await?;
-            return Ok(Mirrored::Equal);
+            return Box::pin(self.mirror_file(original, copy, ranges)).await;
         }
         self.copy_metadata(&original, &copy, false).await.during(Step::SetAttributes)?;
         if copy.0.is_directory() {
             volumes.secondary.sync_directory(&copy.0).await.during(Step::Write)?;
         }
-        Ok(Mirrored::Equal)
+        Ok(Progress::Done(Mirrored::Equal))
     }
 
-    async fn mirror_file(&self, original: &Original<'_>, copy: &Found, ranges: &[Range<u64>]) -> Result<()> {
+    async fn mirror_file(
+        &self,
+        original: Original<'a>,
+        copy: Found,
+        ranges: &[Range<u64>],
+    ) -> Result<Progress<'a>> {
+        if self.waits_for_writer(&original, &copy.1, ranges).await? {
+            return Ok(Progress::Done(Mirrored::Waiting));
+        }
         let model = &original.attributes;
-        let mut changes = self.changes(model, &copy.1, ranges);
+        let changes = self.changes(model, &copy.1, ranges);
         let has_new_data =
             !changes.ranges.is_empty() || changes.rest < model.size || model.size != copy.1.size;
-        let stand_in = Box::pin(self.prepare_overwriting(original, copy, &mut changes)).await?;
-        self.write_file(original, copy, has_new_data.then_some(&changes)).await?;
-        self.memory.partial_copies.forget(model.gfid);
-        if let Some(stand_in) = stand_in {
-            self.dismiss(stand_in).await.during(Step::Replace)?;
+        let mut update =
+            Box::new(Update { original, copy, recorded: ranges.to_vec(), changes, has_new_data });
+        match Box::pin(self.prepare_overwriting(&mut update)).await? {
+            Cover::Needless => self.complete_update(&update).await?,
+            Cover::StandIn(stand_in) => {
+                self.complete_update(&update).await?;
+                self.dismiss(stand_in).await.during(Step::Replace)?;
+            }
+            Cover::Patch => return Ok(Progress::NeedsPatch(update)),
         }
+        Ok(Progress::Done(Mirrored::Equal))
+    }
+
+    pub(super) async fn complete_update(&self, update: &Update<'_>) -> Result<()> {
+        let Update { original, copy, changes, has_new_data, .. } = update;
+        self.write_file(original, copy, has_new_data.then_some(changes)).await?;
+        self.memory.partial_copies.forget(copy.0.gfid);
         if let Some(comparison) = self.comparison {
-            comparison.note_copied(model);
+            comparison.note_copied(&original.attributes);
         }
         Ok(())
     }
@@ -77,7 +122,7 @@ impl Mirror<'_> {
             None => found.size,
         };
         let clipped = recorded.iter().map(|range| range.start..range.end.min(rest).min(model.size));
-        Changes { ranges: clipped.filter(|range| !range.is_empty()).collect(), rest }
+        Changes { ranges: clipped.filter(|range| !range.is_empty()).collect(), rest, differing: None }
     }
 
     fn has_unknown_contents(&self, model: &Iatt, found: &Iatt) -> bool {

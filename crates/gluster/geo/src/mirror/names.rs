@@ -59,9 +59,23 @@ pub struct Postponed {
 }
 
 impl Postponed {
-    pub fn directories(&self) -> BTreeSet<Gfid> {
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         let replaced = self.replacements.iter().map(|replacement| &replacement.name);
-        replaced.chain(self.removals.values().flatten()).map(|name| name.entry.0).collect()
+        replaced.chain(self.removals.values().flatten()).map(|name| &name.entry)
+    }
+
+    pub fn directories(&self) -> BTreeSet<Gfid> {
+        self.entries().map(|(directory, _)| *directory).collect()
+    }
+
+    /// Drops the changes of some names, and returns those names.
+    pub fn withdraw(&mut self, is_meant: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+        let withdrawn = self.entries().filter(|entry| is_meant(entry)).cloned().collect();
+        self.replacements.retain(|replacement| !is_meant(&replacement.name.entry));
+        for names in self.removals.values_mut() {
+            names.retain(|name| !is_meant(&name.entry));
+        }
+        withdrawn
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Both versions have the same gfid, so the new one cannot be filled beside the old one. Instead a *stand-in*, a whole copy
 //! of the new version under another gfid, holds the name while the file is overwritten in `.lockstep-geo-moving`. That
-//! sends the contents twice, so a large file, or a small change in a file, is overwritten under its name.
+//! sends the contents twice, so a large file, or a small change in a file, gets a [patch](crate::patch) instead.
 
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use rustix::fs::FileType;
 use super::Mirror;
 use super::aside::{Aside, aside_name};
 use super::contents::{Changes, Original};
+use super::inodes::Update;
 use super::metadata::{ctime, is_file, mtime, permissions};
 use crate::State;
 use crate::decision::{ContentsVerdict, Version, contents_verdict};
@@ -35,8 +36,17 @@ pub struct StandIn {
     name: Vec<u8>,
 }
 
+/// What keeps a whole version on the secondary while a file is overwritten.
+pub enum Cover {
+    Needless,
+    /// It is in place.
+    StandIn(StandIn),
+    /// It has yet to be written.
+    Patch,
+}
+
 /// Whether a file's last change was a write. A session sets the mtime afterwards, which advances the ctime.
-fn was_last_written(found: &Iatt) -> bool {
+pub(super) fn was_last_written(found: &Iatt) -> bool {
     mtime(found) == ctime(found)
 }
 
@@ -82,65 +92,79 @@ impl Mirror<'_> {
         }
     }
 
-    fn deserves_stand_in(&self, model: &Iatt, found: &Iatt, changes: &Changes) -> bool {
-        let sent_bytes: u64 = changes.up_to(model.size).map(|range| range.end - range.start).sum();
-        let is_version = permissions(found) != 0 && permissions(model) != 0;
-        // A mere truncation is atomic, and a stand-in can hold only one name.
-        let is_possible = sent_bytes > 0 && found.nlink == 1 && model.size <= self.options.durable_bytes;
-        is_version && is_possible && (model.size <= SMALL_BYTES || sent_bytes >= model.size / SHARE_MIN)
+    /// Returns `None` if a stand-in would cost too much, or could not hold all names and shards of the file.
+    async fn affordable_stand_in(
+        &self,
+        Update { original, copy, changes, .. }: &Update<'_>,
+    ) -> Result<Option<StandIn>> {
+        let size = original.attributes.size;
+        let sent_bytes: u64 = changes.up_to(size).map(|range| range.end - range.start).sum();
+        let is_cheap =
+            size <= self.options.durable_bytes && (size <= SMALL_BYTES || sent_bytes >= size / SHARE_MIN);
+        if !is_cheap || copy.1.nlink != 1 || self.shard_count(original.volume, &original.inode).await? > 0 {
+            return Ok(None);
+        }
+        self.plan_stand_in(&original.inode).await
     }
 
     /// Must precede any change of the copy's contents. Drops the changes that would write the same bytes again.
-    pub(super) async fn prepare_overwriting(
-        &self,
-        original: &Original<'_>,
-        copy: &Found,
-        changes: &mut Changes,
-    ) -> Result<Option<StandIn>> {
+    pub(super) async fn prepare_overwriting(&self, update: &mut Update<'_>) -> Result<Cover> {
+        let Update { original, copy, changes, .. } = &*update;
         let model = &original.attributes;
         let found = &copy.1;
         let is_shortened = found.size > model.size;
-        if !is_shortened && changes.up_to(found.size).next().is_none() {
+        if !is_shortened && !update.overwrites() {
             self.witness(found.gfid, false);
-            return Ok(None);
+            return Ok(Cover::Needless);
         }
         let is_kept = match contents_verdict(self.situation.state, self.version(model, found)) {
             ContentsVerdict::Leave => return Err(Errno::INTR.into()),
             ContentsVerdict::Keep => true,
             ContentsVerdict::Overwrite => false,
         };
-        let mut stand_in = None;
-        if self.deserves_stand_in(model, found, changes) {
-            stand_in = self.plan_stand_in(original).await?;
-        }
+        // A mere truncation is atomic.
+        let needs_cover = update.overwrites() && permissions(found) != 0 && permissions(model) != 0;
+        let stand_in = if needs_cover { self.affordable_stand_in(update).await? } else { None };
         if (is_kept || stand_in.is_some()) && !is_shortened && !self.differs(original, copy, changes).await? {
-            *changes = Changes { ranges: Vec::new(), rest: found.size };
             self.witness(found.gfid, is_kept);
-            return Ok(None);
+            update.changes = Changes::starting_at(found.size);
+            return Ok(Cover::Needless);
         }
         if is_kept {
             self.keep_version(copy).await.during(Step::KeepVersion)?;
         }
         self.witness(found.gfid, is_kept);
-        if let Some(stand_in) = &stand_in {
-            self.put_stand_in(stand_in, original, &copy.0).await.during(Step::Replace)?;
-        }
-        Ok(stand_in)
+        let Some(stand_in) = stand_in else {
+            return Ok(if needs_cover { Cover::Patch } else { Cover::Needless });
+        };
+        let put = async {
+            let parking = self.aside_directory(Aside::Parked).await?;
+            let (_, parked_name) = self.duplicate(original, &parking).await?;
+            self.put_stand_in(&stand_in, &parking, &parked_name, &copy.0).await
+        };
+        put.await.during(Step::Replace)?;
+        Ok(Cover::StandIn(stand_in))
     }
 
     /// Makes a whole copy with a gfid of its own in `.lockstep-geo-moving`. Returns the copy and its name there.
-    async fn duplicate(&self, original: &Original<'_>, parking: &Inode) -> Result<(Arc<Inode>, Vec<u8>)> {
+    pub(super) async fn duplicate(
+        &self,
+        original: &Original<'_>,
+        parking: &Inode,
+    ) -> Result<(Arc<Inode>, Vec<u8>)> {
         let secondary = self.volumes.secondary;
         let caller = &Caller::default();
         let name =
             [uuid::Uuid::from_bytes(original.attributes.gfid).to_string().as_bytes(), b".copy"].concat();
-        if self.volumes.lookup(secondary, parking, &name).await?.is_some() {
+        if let Some((earlier, _)) = self.volumes.lookup(secondary, parking, &name).await? {
+            self.note_lost_shards(&earlier).await?;
             secondary.unlink(caller, parking, &name).await?;
         }
         let empty =
             secondary.mknod(caller, parking, &name, 0, (FileType::RegularFile.as_raw_mode(), 0)).await?;
         self.witness(empty.0.gfid, false);
-        self.write_file(original, &empty, Some(&Changes { ranges: Vec::new(), rest: 0 })).await?;
+        self.write_file(original, &empty, Some(&Changes::starting_at(0))).await?;
+        self.memory.partial_copies.forget(empty.0.gfid);
         Ok((empty.0, name))
     }
 
@@ -165,13 +189,13 @@ impl Mirror<'_> {
     }
 
     /// Returns `None` if the file has no name that a stand-in could hold.
-    async fn plan_stand_in(&self, original: &Original<'_>) -> Result<Option<StandIn>> {
+    pub(super) async fn plan_stand_in(&self, original: &Inode) -> Result<Option<StandIn>> {
         let volumes = self.volumes;
-        let file = original.inode.gfid;
-        let Location::Public((parent, name)) = volumes.locate(volumes.primary, &original.inode).await? else {
+        let file = original.gfid;
+        let Location::Public((parent, name)) = volumes.locate(volumes.primary, original).await? else {
             return Ok(None);
         };
-        if parent == shard::DIRECTORY || self.shard_count(&original.inode).await? > 0 {
+        if parent == shard::DIRECTORY {
             return Ok(None);
         }
         let Some(parent) = volumes.find(volumes.secondary, parent).await? else { return Ok(None) };
@@ -180,22 +204,21 @@ impl Mirror<'_> {
         Ok(has_name.then_some(StandIn { file, parent, name }))
     }
 
-    async fn put_stand_in(
+    /// Gives the name to the whole duplicate that has `parked_name`, and parks the file.
+    pub(super) async fn put_stand_in(
         &self,
-        stand_in: &StandIn,
-        original: &Original<'_>,
+        StandIn { parent, name, .. }: &StandIn,
+        parking: &Inode,
+        parked_name: &[u8],
         file: &Arc<Inode>,
     ) -> Result<()> {
         let secondary = self.volumes.secondary;
-        let StandIn { parent, name, .. } = stand_in;
-        let parking = self.aside_directory(Aside::Parked).await?;
-        let (_, parked_name) = self.duplicate(original, &parking).await?;
         self.watch.check().await?;
         self.touch(parent.gfid);
         self.link_aside(Aside::Parked, file, name).await?;
         // The parked file is what tells a later round that the name has a stand-in.
-        secondary.sync_directory(&parking).await?;
-        secondary.rename(&Caller::default(), (&parking, &parked_name), (parent, name)).await?;
+        secondary.sync_directory(parking).await?;
+        secondary.rename(&Caller::default(), (parking, parked_name), (parent, name)).await?;
         Ok(secondary.sync_directory(parent).await?)
     }
 

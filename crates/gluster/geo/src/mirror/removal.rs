@@ -20,6 +20,7 @@ use super::{Mirror, Origin};
 use crate::batch::Entry;
 use crate::decision::{Elsewhere, NameCase, NameVerdict, Occasion, Proof};
 use crate::error::{During, Result, Step};
+use crate::patch::{PATCHES, Patches};
 use crate::paths::{KEPT, Location, PARKED, paths_of};
 use crate::volumes::Found;
 
@@ -62,7 +63,7 @@ impl Mirror<'_> {
             };
             let index =
                 name.rsplit(|byte| *byte == b'.').next().and_then(|it| str::from_utf8(it).ok()?.parse().ok());
-            if index > Some(self.shard_count(&file).await?) {
+            if index > Some(self.shard_count(self.volumes.primary, &file).await?) {
                 return Ok(Proof::Recorded);
             }
             let has_changed = comparison.is_suspect(&model, self.options.clock_skew_s);
@@ -175,6 +176,9 @@ impl Mirror<'_> {
         let secondary = self.volumes.secondary;
         let caller = &Caller::default();
         if !inode.is_directory() {
+            if parent.gfid != shard::DIRECTORY {
+                self.note_lost_shards(inode).await?;
+            }
             return Ok(secondary.unlink(caller, parent, name).await?);
         }
         let evict = async |name: &Vec<u8>, child: Found| {
@@ -246,6 +250,13 @@ impl Mirror<'_> {
         let root = volumes.secondary.root(caller).await?;
         if let Some((parking, _)) = volumes.lookup(volumes.secondary, &root, PARKED).await? {
             let clear = async |name: &Vec<u8>, parked: Found| {
+                if name == PATCHES {
+                    // Once nothing is outstanding, every file is whole.
+                    if is_settled && self.memory.rewrites.is_empty() {
+                        Patches::new(volumes, parked.0).remove_all(&parking).await?;
+                    }
+                    return Ok(false);
+                }
                 let Some(elsewhere) = self.elsewhere_of_parked(&parked.1, is_settled, &stranded).await?
                 else {
                     return Ok(false);
@@ -279,6 +290,9 @@ impl Mirror<'_> {
         }
         if elsewhere != Elsewhere::Moved {
             return Ok(Some(elsewhere));
+        }
+        if self.memory.rewrites.contains(found.gfid) {
+            return Ok(None);
         }
         Ok(match self.locate_original(found.gfid).await? {
             None | Some(Location::Trash) => Some(Elsewhere::Nowhere),

@@ -6,19 +6,16 @@ use std::sync::Arc;
 use gluster_client::{Errno, Inode};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
-use uuid::Uuid;
 
 use super::Mirror;
 use super::aside::{Aside, aside_name};
 use super::inodes::Mirrored;
 use super::names::{Name, Postponed};
+use super::shards::shard_names;
 use crate::batch::Entry;
 use crate::decision::{NameVerdict, Occasion};
 use crate::error::{During, Result, Step};
 use crate::volumes::Found;
-
-/// Further shards of one file arrive through their own records.
-const SHARDS_MAX: u64 = 1 << 16;
 
 pub struct Replacement {
     pub name: Name,
@@ -45,30 +42,16 @@ impl Mirror<'_> {
         self.create(&parking, &aside_name(model.gfid, name), original, model).await.during(Step::Create)
     }
 
-    /// The number of shards that a file of the primary can have beside its base.
-    pub(super) async fn shard_count(&self, original: &Inode) -> Result<u64, Errno> {
-        if !self.options.has_shards {
-            return Ok(0);
-        }
-        let xattrs = self.volumes.primary.shard_xattrs(&Caller::default(), original).await?;
-        let number = |key: &str| {
-            let (_, value) = xattrs.iter().find(|(name, _)| name == key.as_bytes())?;
-            value.first_chunk().copied().map(u64::from_be_bytes)
-        };
-        let last_byte = number(shard::FILE_SIZE).unwrap_or(0).saturating_sub(1);
-        Ok(last_byte.checked_div(number(shard::BLOCK_SIZE).unwrap_or(0)).unwrap_or(0))
-    }
-
     /// A new file is whole only with its shards, whose records may come later.
     pub(super) async fn add_shards(&self, postponed: &mut Postponed) -> Result<()> {
         let mut all = BTreeSet::new();
-        let count = async |it: &Replacement| self.shard_count(&it.new).await.during(Step::ReadPrimary);
+        let count = async |it: &Replacement| {
+            self.shard_count(self.volumes.primary, &it.new).await.during(Step::ReadPrimary)
+        };
         for (mut replacement, count) in self.each(std::mem::take(&mut postponed.replacements), count).await? {
             match count {
                 Ok(count) => {
-                    let base = Uuid::from_bytes(replacement.new.gfid);
-                    let name = |index: u64| (shard::DIRECTORY, format!("{base}.{index}").into_bytes());
-                    replacement.shards = (1..=count.min(SHARDS_MAX)).map(name).collect();
+                    replacement.shards = shard_names(replacement.new.gfid, count).collect();
                     all.extend(replacement.shards.iter().cloned());
                     postponed.replacements.push(replacement);
                 }
@@ -147,7 +130,7 @@ impl Mirror<'_> {
                 self.link_aside(Aside::Kept, &old, name).await?;
                 self.note_kept(&old, &parent.secondary, name).await;
             }
-            NameVerdict::Remove => {}
+            NameVerdict::Remove => self.note_lost_shards(&old).await?,
         }
         let staged = aside_name(new.gfid, name);
         Ok(volumes

@@ -5,7 +5,7 @@ use gluster_format::{Gfid, ROOT, shard};
 
 use crate::batch::Batch;
 use crate::crawl::Crawl;
-use crate::doubts::Doubts;
+use crate::doubts::{Doubts, Findings};
 use crate::error::{During, Error, Failure, Result, Step, Subject};
 use crate::mirror::{Comparison, Memory, Mirror, Origin, Outcome, Situation};
 use crate::unsynced::{self, UnsyncedMark};
@@ -78,7 +78,11 @@ impl Backlog {
 
     /// Whether the volumes differ only by records that have yet to be read.
     pub fn is_settled(&self) -> bool {
-        self.scan.is_none() && self.failures() == 0 && !self.doubts.has_names()
+        self.scan.is_none()
+            && self.failures() == 0
+            && !self.doubts.has_names()
+            && self.memory.rewrites.is_empty()
+            && self.memory.lost_shards.borrow().is_empty()
     }
 
     pub fn is_idle(&self) -> bool {
@@ -91,9 +95,9 @@ impl Backlog {
     }
 
     /// The time up to which the secondary is complete, if all records before `read_until_s` have been applied.
-    pub fn complete_s(&self, read_until_s: u64) -> Option<u64> {
+    pub fn complete_s(&mut self, read_until_s: u64) -> Option<u64> {
         let is_blocked = self.scan.is_some() || self.failures() > 0 || self.stranded_s.is_some();
-        if is_blocked { None } else { self.doubts.limit(read_until_s) }
+        if is_blocked { None } else { self.memory.rewrites.limit(self.doubts.limit(read_until_s)?) }
     }
 
     pub fn take_completed_comparison(&mut self) -> bool {
@@ -183,14 +187,24 @@ impl Backlog {
     pub async fn apply_records(&mut self, context: Context<'_>, mut batch: Batch) -> Result<()> {
         batch.absorb(std::mem::take(&mut self.carried));
         self.doubts.explain(&batch.entries);
-        let Err(error) = self.mirror(context, &batch, Origin::Records).await else { return Ok(()) };
-        // Records that were read again would begin a long copy anew, so the rest of these counts as failed.
-        let has_progressed = self.memory.partial_copies.subtract_from(&mut batch);
-        // Other records are read again, but may have moved directories that a crawl has yet to reach.
-        if has_progressed || self.scan.is_some() {
-            self.failed_records.absorb(batch);
+        let waiting = self.memory.rewrites.take_changes();
+        batch.absorb(waiting.clone());
+        let mut mirrored = self.mirror(context, &batch, Origin::Records).await;
+        if mirrored.is_err() {
+            // Records that were read again would begin a long copy anew, so the rest of these counts as failed.
+            let has_progressed = self.memory.partial_copies.subtract_from(&mut batch);
+            // Other records are read again, but may have moved directories that a crawl has yet to reach.
+            if has_progressed || self.scan.is_some() {
+                self.failed_records.absorb(batch);
+            } else {
+                self.memory.rewrites.add_changes(waiting);
+            }
+            if has_progressed {
+                mirrored = Ok(());
+            }
         }
-        if has_progressed { Ok(()) } else { Err(error) }
+        self.memory.rewrites.end_finished();
+        mirrored
     }
 
     /// Settles the doubts that are due, crawls a part, and clears `.lockstep-geo-moving`. `read_until_s` is the time up to
@@ -206,6 +220,8 @@ impl Backlog {
         let crawled = self.crawl(context).await;
         let cleared =
             self.clear_parking(context, read_until_s).await.during(Step::ClearParking).map_err(at(ROOT));
+        let lost = Findings { shards: self.memory.lost_shards.take(), ..Findings::default() };
+        self.doubts.add(lost, (context.round.now_s)(), context.complete_s);
         crawled.and(cleared)?;
         // What was parked during a comparison is judged before the session's state changes.
         if read_until_s.is_some() && self.has_placed_all() && !self.doubts.has_names() {

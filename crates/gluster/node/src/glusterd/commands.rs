@@ -63,10 +63,14 @@ impl Commands {
             // The previous command may have run on another server.
             self.consensus.refresh();
         }
-        let response = self.execute(request, DataLoss::Refused).unwrap_or_else(|refusal| {
+        let opened = self.geo.opened_by(&request);
+        let mut response = self.execute(request, DataLoss::Refused).unwrap_or_else(|refusal| {
             tracing::info!("refused: {refusal}");
             Response::Refused(refusal)
         });
+        if let (Some(volume), Response::Done { remark: remark @ None }) = (opened, &mut response) {
+            *remark = self.geo.complete_failover(&volume);
+        }
         if let Some(Err(error)) =
             command.map(|command| history::record(&self.local.settings.logs, &command, &response))
         {

@@ -4,6 +4,7 @@ mod accounts;
 mod admin;
 mod authorized_keys;
 mod claims;
+mod failover;
 mod files;
 mod gateways;
 mod key_commands;

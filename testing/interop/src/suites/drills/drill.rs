@@ -81,6 +81,8 @@ struct Drill<'a, S> {
     /// The servers that are frozen until the next step ends.
     stalled: &'static [&'static str],
     transcript: String,
+    /// The first step of the last recovery that has failed, with its answer.
+    unrepaired: String,
     step_count: usize,
     failed_step_count: usize,
 }
@@ -99,6 +101,7 @@ impl<'a, S: Subject> Drill<'a, S> {
             is_in_doubt: false,
             stalled: &[],
             transcript: String::new(),
+            unrepaired: String::new(),
             step_count: 0,
             failed_step_count: 0,
         }
@@ -119,12 +122,13 @@ impl<'a, S: Subject> Drill<'a, S> {
     fn summary(&self, recipe: &Recipe) -> String {
         let procedures: Vec<&str> = recipe.episodes.iter().map(|episode| episode.procedure).collect();
         format!(
-            "{}: {} steps, of which {} failed or were refused; {} files; {} at the end",
+            "{}: {} steps, of which {} failed or were refused; {} files; {} at the end{}",
             procedures.join(", "),
             self.step_count,
             self.failed_step_count,
             self.promise.file_count(),
-            if self.is_undisturbed { "healthy" } else { "not repaired" }
+            if self.is_undisturbed { "healthy" } else { "not repaired" },
+            self.unrepaired
         )
     }
 
@@ -154,11 +158,14 @@ impl<'a, S: Subject> Drill<'a, S> {
 
     fn recover(&mut self) -> anyhow::Result<()> {
         writeln!(self.transcript, "-- recovery")?;
-        let mut is_healthy = true;
+        self.unrepaired.clear();
         for step in self.subject.recovery(self.site) {
-            is_healthy &= self.take(&step)?;
+            let start = self.transcript.len();
+            if !self.take(&step)? && self.unrepaired.is_empty() {
+                self.unrepaired = format!("\n{}", self.transcript[start..].trim_end());
+            }
         }
-        self.is_undisturbed = is_healthy;
+        self.is_undisturbed = self.unrepaired.is_empty();
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 mod access;
 mod last_copies;
+mod overwriting;
 mod sites;
 mod stamps;
 
@@ -56,8 +57,12 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("geo-follows-a-new-brick-and-quota", |_| stamps::new_brick_and_quota()),
     scenario("geo-keeps-the-files-of-a-lost-disk", |_| last_copies::lost_disk()),
     scenario("geo-keeps-the-files-of-a-disk-lost-early", |_| last_copies::disk_lost_early()),
+    scenario("geo-keeps-what-a-stale-replica-lacks", |_| last_copies::stale_replica()),
     scenario("geo-keeps-what-ignore-deletes-spares", |_| last_copies::ignored_deletes()),
     scenario("geo-keeps-sharded-files-whole", |_| last_copies::sharded_extras()),
+    scenario("geo-whole-version-of-a-large-file", |_| overwriting::large_file()),
+    scenario("geo-whole-version-under-a-slow-writer", |_| overwriting::slow_writer(false)),
+    scenario("geo-whole-version-of-a-sharded-file", |_| overwriting::slow_writer(true)),
     scenario("geo-misses-nothing-of-a-removed-brick", |_| removed_brick()),
     scenario("geo-misses-nothing-of-a-deleted-session", |_| torn_file()),
     scenario("geo-by-the-original-to-a-secondary-that-is-taken-over", |_| secondary_taken_over()),

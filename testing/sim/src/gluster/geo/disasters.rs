@@ -12,8 +12,8 @@ use gluster_geo::{Claim, Fault, Volumes};
 use rustix::fs::FileType;
 use uuid::Uuid;
 
-use super::comparison::{Tree, check_arrival, heal_secondary, tree};
-use super::{APPLICATION_PID, Records, Session, Site};
+use super::comparison::{Tree, check_arrival, tree};
+use super::{APPLICATION_PID, Records, Session, Site, overwriting};
 use crate::gluster::MS;
 use crate::gluster::disk::Disk;
 use crate::gluster::mount::Mount;
@@ -81,26 +81,7 @@ async fn interrupt_transfer(mount: &Mount) -> Tree {
     for name in NAMES {
         publish(&session.primary, name, 2, mount.random(2) == 0).await;
     }
-    session.flush_journals();
-    let far = Site::Far.bricks(&mount.world().shape);
-    let calls_until_cut = mount.random(400);
-    let mut calls = 0;
-    let client = mount.client();
-    mount.world().fault_trigger = Some(Box::new(move |world, _, brick, _| {
-        calls += u64::from(far.contains(&brick));
-        if calls > calls_until_cut {
-            far.clone().for_each(|brick| world.cut(client, brick));
-        }
-        calls > calls_until_cut
-    }));
-    // The round fails unless it ends before the cut.
-    let _ = session.round().await;
-    session.store_cursors();
-    mount.world().fault_trigger = None;
-    let outage = mount.world().shape.outage;
-    mount.sleep(outage + 20 * MS).await;
-    mount.world().restore_connections();
-    heal_secondary(mount).await;
+    session.break_link_in_a_round().await;
     let secondary = tree(&Site::Far.open(mount)).await.expect("the secondary is at rest");
     for name in NAMES {
         let found = contents(&secondary, name);
@@ -174,6 +155,7 @@ impl Runner {
         let disaster = self.world.lock().rng.pick(&all);
         self.world.lock().note(|| format!("== the disaster is {disaster:?}"));
         self.world.lock().had_fault = true;
+        self.on_session("a file that is overwritten", overwriting::check);
         self.on_session("the first versions", async |mount| {
             for name in NAMES {
                 publish(&mount.volume(), name, 1, false).await;

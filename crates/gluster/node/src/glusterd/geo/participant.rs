@@ -18,6 +18,7 @@ use uuid::Uuid;
 use super::{keys, now_s};
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::processes::Processes;
+use crate::glusterd::replicas::heal_index;
 use crate::glusterd::{brick_path, store_files};
 
 /// A greater lag is a warning.
@@ -188,7 +189,8 @@ impl GeoParticipant {
             page.has_journal || running != Some(Implementation::Lockstep),
             "it keeps no journal: its disk is full, or it runs an earlier release"
         );
-        Ok(BrickPage { page, is_running: running.is_some() })
+        let has_pending_heals = heal_index(Path::new(path)).is_ok_and(|mut inodes| inodes.next().is_some());
+        Ok(BrickPage { page, is_running: running.is_some(), has_pending_heals })
     }
 
     /// GlusterFS's geo-replication reads only the changelogs of its own bricks.

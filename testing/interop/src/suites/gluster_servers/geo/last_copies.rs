@@ -78,6 +78,35 @@ pub fn disk_lost_early() -> anyhow::Result<()> {
     )
 }
 
+/// A replica returns and is not healed. The good one fails later, and an application writes to the stale file.
+pub fn stale_replica() -> anyhow::Result<()> {
+    let options = ["cluster.self-heal-daemon off", "cluster.data-self-heal off", "cluster.quorum-type none"];
+    let sites = Sites::start(&[Lockstep], Lockstep, "replica 2", &[])?;
+    let pool = sites.pool();
+    for option in options {
+        pool.run(0, &format!("gluster volume set v {option}"))?;
+    }
+    let kill = |brick: &str| pool.run(0, &format!("kill $(cat /run/gluster/vols/v/*-{brick}.pid); sleep 2"));
+    change(&sites, "echo first >file")?;
+    sites.begin()?;
+    sites.await_checkpoint(0, &sites.command())?;
+    kill("b0")?;
+    change(&sites, "echo second version >file")?;
+    sites.await_checkpoint(0, &sites.command())?;
+    pool.run(0, "gluster volume start v force; sleep 5")?;
+    for name in ["one", "two"] {
+        change(&sites, &format!("touch {name}"))?;
+        sites.await_checkpoint(0, &sites.command())?;
+    }
+    kill("b1")?;
+    pool.mount_at("v", "/mnt/again", Lockstep)?;
+    pool.run_at_client("echo third >>/mnt/again/file")?;
+    on_secondary(
+        &sites,
+        "grep -q third /srv/b?/file; grep -qx 'second version' /srv/b?/.lockstep-geo-kept/*-file",
+    )
+}
+
 pub fn ignored_deletes() -> anyhow::Result<()> {
     const ALL_THERE: &str =
         "for word in replaced trashed spared; do grep -rqs --exclude-dir=.glusterfs $word /srv/b?; done";

@@ -1,0 +1,166 @@
+//! Waits for a program that has truncated a file and is still filling it, as cp(1) or a database's dump does.
+//!
+//! Until then the primary has only a part of the new version, which must not replace the secondary's whole old one.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use gluster_format::Gfid;
+use gluster_format::iatt::Iatt;
+
+use super::Mirror;
+use super::contents::Original;
+use super::metadata::{mtime, permissions};
+use super::shards::whole_size;
+use crate::batch::Batch;
+use crate::error::{During, Result, Step};
+
+/// A file that has not grown for this long is one that its program keeps open, such as a database's journal.
+const STALL_MAX_S: u64 = 30;
+
+/// A file that grows for longer than this is taken for a log, although it was not opened with `O_APPEND`.
+const WAIT_MAX_S: u64 = 600;
+
+const WAITS_MAX: usize = 4096;
+
+#[derive(Debug)]
+struct Wait {
+    began_s: u64,
+    /// How far the secondary was complete then, apart from other waits.
+    complete_s: Option<u64>,
+    largest_size: u64,
+    grown_s: u64,
+}
+
+/// The files that wait for their writers.
+#[derive(Debug, Default)]
+pub struct Rewrites {
+    waits: RefCell<BTreeMap<Gfid, Wait>>,
+    /// Their recorded changes, which each round tries again.
+    changes: RefCell<Batch>,
+    applied_s: Option<u64>,
+}
+
+impl Rewrites {
+    pub fn is_empty(&self) -> bool {
+        self.waits.borrow().is_empty() && self.changes.borrow().is_empty()
+    }
+
+    pub(super) fn contains(&self, file: Gfid) -> bool {
+        self.waits.borrow().contains_key(&file)
+    }
+
+    /// The caller must apply them, or give them back.
+    pub fn take_changes(&self) -> Batch {
+        self.changes.take()
+    }
+
+    pub fn add_changes(&self, changes: Batch) {
+        self.changes.borrow_mut().absorb(changes);
+    }
+
+    /// Ends the waits whose changes have been taken for good.
+    pub fn end_finished(&self) {
+        let changes = self.changes.borrow();
+        self.waits.borrow_mut().retain(|file, _| changes.inodes.contains_key(file));
+    }
+
+    /// The time up to which the secondary is complete, if nothing but these waits stands against `applied_s`.
+    pub fn limit(&mut self, applied_s: u64) -> Option<u64> {
+        self.applied_s = Some(applied_s);
+        self.waits.get_mut().values().map(|wait| wait.complete_s).fold(Some(applied_s), Option::min)
+    }
+
+    /// Notes that a file of this size has a writer. Returns whether it is worth waiting for.
+    fn note(&self, file: Gfid, size: u64, now_s: u64, checkpoint_s: Option<u64>) -> bool {
+        let mut waits = self.waits.borrow_mut();
+        if waits.len() >= WAITS_MAX && !waits.contains_key(&file) {
+            return false;
+        }
+        let first = Wait { began_s: now_s, complete_s: self.applied_s, largest_size: size, grown_s: now_s };
+        let wait = waits.entry(file).or_insert(first);
+        if size > wait.largest_size {
+            wait.largest_size = size;
+            wait.grown_s = now_s;
+        }
+        let delays_checkpoint = checkpoint_s.is_some_and(|it| it <= now_s && wait.complete_s <= Some(it));
+        !delays_checkpoint
+            && now_s.abs_diff(wait.grown_s) < STALL_MAX_S
+            && now_s.abs_diff(wait.began_s) < WAIT_MAX_S
+    }
+}
+
+/// Whether one of these recorded ranges is a truncation to nothing.
+pub(super) fn has_been_emptied(recorded: &[Range<u64>]) -> bool {
+    recorded.first() == Some(&(0..u64::MAX))
+}
+
+impl Mirror<'_> {
+    /// Whether the copy must stay as it is for now. A comparison does not wait, because no record would return to the file.
+    pub(super) async fn waits_for_writer(
+        &self,
+        original: &Original<'_>,
+        found: &Iatt,
+        recorded: &[Range<u64>],
+    ) -> Result<bool> {
+        let rewrites = &self.memory.rewrites;
+        let model = &original.attributes;
+        // Only the batch that has taken the earlier changes can make the file whole.
+        if rewrites.changes.borrow().inodes.contains_key(&model.gfid) {
+            return Ok(true);
+        }
+        // The file may have been truncated after the records were read.
+        let is_rewritten =
+            has_been_emptied(recorded) || model.size < found.size || rewrites.contains(model.gfid);
+        if !is_rewritten || permissions(found) == 0 || found.size == 0 || self.comparison.is_some() {
+            return Ok(false);
+        }
+        if !original.volume.has_overwriter(&original.inode).await {
+            // The writer may have finished since the attributes were read.
+            let latest =
+                self.volumes.describe(original.volume, model.gfid).await.during(Step::ReadPrimary)?;
+            if latest.is_none_or(|(_, it)| it.size == model.size && mtime(&it) == mtime(model)) {
+                return Ok(false);
+            }
+        }
+        let round = self.watch.round();
+        let size = whole_size(&original.xattrs).unwrap_or(model.size);
+        Ok(rewrites.note(model.gfid, size, (round.now_s)(), round.checkpoint_s))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: Gfid = [1; 16];
+
+    fn rewrites() -> Rewrites {
+        let mut rewrites = Rewrites::default();
+        assert_eq!(rewrites.limit(99), Some(99));
+        assert!(rewrites.note(FILE, 0, 100, None));
+        rewrites
+    }
+
+    #[test]
+    fn a_wait_holds_the_complete_time_and_a_later_one_does_not_inherit_it() {
+        let mut rewrites = rewrites();
+        assert_eq!(rewrites.limit(104), Some(99));
+        assert!(rewrites.note([2; 16], 0, 105, None));
+        rewrites.add_changes(Batch::of_inode([2; 16], &[]));
+        rewrites.end_finished();
+        assert_eq!(rewrites.limit(110), Some(104));
+    }
+
+    #[test]
+    fn a_wait_ends_with_a_stall_a_checkpoint_or_its_limit() {
+        assert!(rewrites().note(FILE, 0, 129, None));
+        assert!(!rewrites().note(FILE, 0, 130, None));
+        assert!(rewrites().note(FILE, 1, 699, None));
+        assert!(!rewrites().note(FILE, 1, 700, None));
+        assert!(!rewrites().note(FILE, 1, 105, Some(104)));
+        assert!(rewrites().note(FILE, 1, 105, Some(98)), "that checkpoint is complete");
+        assert!(rewrites().note(FILE, 1, 105, Some(200)), "that checkpoint is not due");
+    }
+}
