@@ -179,8 +179,11 @@ impl ReplicaSafety {
                 return Ok(());
             }
         }
-        let reason =
+        let mut reason =
             format!("the other bricks have fewer than {needed} current fragments of {}", examples.join(", "));
+        if examples.iter().any(|path| !path.starts_with('/')) {
+            reason += ". A file without a path may be deleted but still open, which self-heal does not rebuild: close it";
+        }
         Err(Hazard { reason, may_heal: true })
     }
 }
