@@ -151,6 +151,16 @@ impl Node {
             )));
         }
         let directory = shared.open(below, &id, servers)?;
+        // The mount excludes other nodes only from the directory that it has begun with.
+        if access.excludes_other_nodes(request.readonly)
+            && shared
+                .has_published_predecessor(&place, &directory)
+                .map_err(failed("cannot examine the mounts"))?
+        {
+            return Err(Status::failed_precondition(format!(
+                "{id} is ReadWriteOnce, and has been replaced while pods on this node use it: delete those pods"
+            )));
+        }
         match access.group().filter(|_| !shared.is_read_only()) {
             Some(group) if attributes.applies_fs_group => ownership::give_to_group(&directory, group)
                 .map_err(failed(format_args!("cannot apply fsGroup to {id}")))?,

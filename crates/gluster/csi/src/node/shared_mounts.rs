@@ -251,6 +251,25 @@ impl SharedMount<'_> {
         Ok(bound_from(&self.mount)?.any(|mount| Place::of(&mount) == *place))
     }
 
+    /// Whether this mount, which serves one claim, has published another directory than the one that is at `place` now.
+    pub fn has_published_predecessor(&self, place: &Place, directory: &OwnedFd) -> io::Result<bool> {
+        let current = rustix::fs::fstat(directory)?;
+        // The kubelet binds a pod's `subPath` from below the claim.
+        let inside = format!("{}/", place.root.trim_end_matches('/'));
+        for mount in bound_from(&self.mount)?.filter(|mount| !Place::of(mount).root.starts_with(&inside)) {
+            match rustix::fs::stat(Path::new(&mount.point)) {
+                Ok(found) if found.st_dev == current.st_dev && found.st_ino != current.st_ino => {
+                    return Ok(true);
+                }
+                Err(Errno::STALE) => return Ok(true),
+                // The pod may have ended since the mounts were listed.
+                Ok(_) | Err(Errno::NOENT) => {}
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+        Ok(false)
+    }
+
     pub fn is_read_only(&self) -> bool {
         self.mount.options.split(',').any(|option| option == "ro")
     }

@@ -62,6 +62,7 @@ pub fn one_node(pool: Pool) {
     first.add_volume("data", "replica 3", 3, &["set @ network.ping-timeout 5"]);
     first.add_volume("fragments", "disperse 3", 3, &[]);
     handover(&first, &second, "fragments");
+    replaced_directory(&first, &second);
     let id = handover(&first, &second, "data");
     first.publish(in_mode(ONCE, &id, "a")).unwrap();
 
@@ -95,6 +96,21 @@ fn handover(first: &Plugins, second: &Plugins, volume: &str) -> String {
     second.node().run("echo second >> /mnt/a/file; ! grep -r 'taking the directory over' /var/log/glusterfs");
     second.unpublish("a").unwrap();
     id
+}
+
+/// A directory is put back from a backup while a pod still uses the old one.
+fn replaced_directory(first: &Plugins, second: &Plugins) {
+    const ID: &str = "data/site";
+    second.publish(publication("data", "whole")).unwrap();
+    second.node().run("mkdir /mnt/whole/{site,backup}");
+    first.publish(in_mode(ONCE, ID, "old")).unwrap();
+    second.node().run("cd /mnt/whole; mv site damaged; mv backup site");
+    refused(first.publish(in_mode(ONCE, ID, "new")), Code::FailedPrecondition, "has been replaced");
+    first.unpublish("old").unwrap();
+    first.publish(in_mode(ONCE, ID, "new")).unwrap();
+    assert_excluded(second, ID, "node");
+    first.unpublish("new").unwrap();
+    second.unpublish("whole").unwrap();
 }
 
 /// A node that is cut off loses the claim, and writes nothing when it returns.

@@ -194,6 +194,9 @@ fn existing_directories(plugins: &Plugins) {
 /// Deletes a claim with every kind of file, a directory of several batches, and a deep tree.
 fn deletion(plugins: &Plugins, volume: &str) {
     let id = plugins.create(creation(volume, "full", 100 * MIB)).unwrap().volume_id;
+    let parameters = map(&[("volume", volume), ("directory", "claims/full/below")]);
+    let nested = CreateVolumeRequest { parameters, ..creation(volume, "nested", MIB) };
+    refused(plugins.create(nested), Code::InvalidArgument, "inside the claim full");
     plugins.publish(publication(&id, "full")).unwrap();
     let files = if volume == "data" { 600 } else { 10 };
     plugins.node().run(&format!(

@@ -199,6 +199,12 @@ impl Claim<'_> {
             )));
         }
         self.check_volume(terms.capacity_bytes, needs_limit(terms))?;
+        if let Some(outer) = self.enclosing_claim().map_err(self.uncreatable())? {
+            return Err(Status::invalid_argument(format!(
+                "{} would be inside the claim {outer}, and be deleted with it: give the StorageClass another `directory`",
+                self.id
+            )));
+        }
         let Some(mut parts) = self.begin().map_err(self.uncreatable())? else { return Ok(None) };
         let failure = match fill(&mut parts, terms, contents) {
             Ok(()) if commit(&parts, terms).map_err(self.uncreatable())? => {
@@ -217,6 +223,20 @@ impl Claim<'_> {
         // Only this call could have completed the attempt, and Kubernetes does not delete a claim that it has given up.
         parts.remove().map_err(self.uncreatable())?;
         Err(failure)
+    }
+
+    /// The name of a directory above this claim that is a claim itself.
+    fn enclosing_claim(&self) -> io::Result<Option<&str>> {
+        let above = self.id.names().split_last().map_or(&[][..], |(_, above)| above);
+        let mut directory = self.root.clone();
+        for name in above {
+            if Record::find(&directory, name)?.is_some() {
+                return Ok(Some(name));
+            }
+            let Some(child) = directory.child(name.as_bytes())? else { break };
+            directory = child;
+        }
+        Ok(None)
     }
 
     fn begin(&self) -> io::Result<Option<Parts>> {
