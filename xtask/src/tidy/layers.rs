@@ -131,6 +131,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "interop",
             "memory-fs",
             "mirror",
+            "procedures",
             "sim",
             "testing-lab",
             "tree",

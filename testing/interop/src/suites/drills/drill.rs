@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use fastrand::Rng;
+use procedures::{Episode, Kind};
 use regex::Regex;
 
 use super::load::{self, Ledgers};
 use super::promise::{Place, Places, Promise, WholeCopy};
-use super::recipe::{Episode, Recipe};
+use super::recipe::Recipe;
 use super::step::{Action, Claim, Step};
-use super::subject::{Kind, Subject, Survey};
+use super::subject::{Subject, Survey};
 use super::{geo, hardware, mirror, volume};
 use crate::lockstep;
 use crate::site::{Init, Site};
@@ -46,7 +47,7 @@ fn run_on<S: Subject>(recipe: &Recipe) -> anyhow::Result<String> {
     // A lab's name is part of socket paths, so it must be short.
     let lab = format!("d{:x}", xxhash_rust::xxh64::xxh64(recipe.name.as_bytes(), 0) as u32);
     let site = Site::boot_each(&lab, S::SERVERS, |_| Init::Tiny);
-    let mut rng = Rng::with_seed(recipe.seed);
+    let mut rng = Rng::with_seed(recipe.sequence.seed);
     load::install(&site);
     let subject = S::set_up(&site, &mut rng);
     let mut drill = Drill::new(&site, subject, rng);
@@ -110,9 +111,9 @@ impl<'a, S: Subject> Drill<'a, S> {
     fn follow(&mut self, recipe: &Recipe) -> anyhow::Result<()> {
         self.take(&load::progress(S::WRITERS[0]))?;
         ensure!(self.promise.file_count() > 0, "the load has synced nothing");
-        for (index, episode) in recipe.episodes.iter().enumerate() {
+        for (episode, is_followed_by_recovery) in recipe.sequence.with_recoveries() {
             self.play(episode)?;
-            if episode.is_followed_by_recovery || index + 1 == recipe.episodes.len() {
+            if is_followed_by_recovery {
                 self.recover()?;
             }
         }
@@ -120,7 +121,8 @@ impl<'a, S: Subject> Drill<'a, S> {
     }
 
     fn summary(&self, recipe: &Recipe) -> String {
-        let procedures: Vec<&str> = recipe.episodes.iter().map(|episode| episode.procedure).collect();
+        let procedures: Vec<&str> =
+            recipe.sequence.episodes.iter().map(|episode| episode.procedure).collect();
         format!(
             "{}: {} steps, of which {} failed or were refused; {} files; {} at the end{}",
             procedures.join(", "),
@@ -134,24 +136,21 @@ impl<'a, S: Subject> Drill<'a, S> {
 
     fn play(&mut self, episode: &Episode) -> anyhow::Result<()> {
         let procedure = S::PROCEDURES.iter().find(|(name, _)| *name == episode.procedure);
-        let (name, plan) = procedure.with_context(|| format!("no procedure {}", episode.procedure))?;
-        let mut steps = plan(&mut self.subject, self.site, &mut self.rng);
-        writeln!(self.transcript, "-- {name}")?;
-        if let Some((mistake, position)) = episode.mistake {
+        let procedure = *procedure.with_context(|| format!("no procedure {}", episode.procedure))?;
+        let steps = self.subject.plan(procedure, self.site, &mut self.rng);
+        writeln!(self.transcript, "-- {}", episode.procedure)?;
+        if let Some((mistake, _)) = episode.mistake {
             writeln!(self.transcript, "-- with a mistake: {mistake:?}")?;
-            mistake.apply(position, &mut steps);
             self.is_undisturbed = false;
         }
-        for (index, step) in steps.iter().enumerate() {
-            if let Some((fault, position)) = episode.fault
-                && position % steps.len() == index
-            {
+        for (fault, step) in episode.arrange(steps) {
+            if let Some(fault) = fault {
                 self.is_undisturbed = false;
                 for fault_step in self.subject.fault(fault, &mut self.rng) {
                     self.take(&fault_step)?;
                 }
             }
-            self.take(step)?;
+            self.take(&step)?;
         }
         Ok(())
     }

@@ -1,12 +1,12 @@
 //! Drills on a session from the volume `data` on `near` to `copy` on `far`, after docs/gluster-geo-replication.md.
 
 use fastrand::Rng;
+use procedures::{Fault, pick, volume};
 
-use super::pool::{self, Pool, START_GLUSTERD};
+use super::pool::{Pool, START_GLUSTERD};
 use super::promise::Promise;
-use super::recipe::pick;
 use super::step::{Action, Claim, Step};
-use super::subject::{Fault, Procedure, Subject, Survey};
+use super::subject::{Procedure, Subject, Survey};
 use super::{hardware, load};
 use crate::site::{START_SSHD, Site};
 
@@ -24,7 +24,7 @@ impl Subject for Session {
     const SERVERS: &'static [&'static str] = &["near", "far"];
     const WRITERS: &'static [&'static str] = Self::SERVERS;
     const SECONDARY: Option<&'static str> = Some("far");
-    const PROCEDURES: &'static [Procedure<Self>] = &[
+    const PROCEDURES: &'static [(&'static str, Self::Procedure)] = &[
         ("backlog", Self::send_backlog),
         ("fail-over-and-back", Self::fail_over_and_back),
         ("fail-over-in-a-transfer", Self::fail_over_in_a_transfer),
@@ -35,6 +35,8 @@ impl Subject for Session {
         ("grow-primary", Self::grow_primary),
     ];
     const FAULTS: &'static [Fault] = &[Fault::Crash, Fault::Reboot, Fault::LostDisk, Fault::Partition];
+
+    type Procedure = Procedure<Self>;
 
     fn set_up(site: &Site, _rng: &mut Rng) -> Self {
         Self::SERVERS.iter().for_each(|server| hardware::add_disks(site, server, 2));
@@ -51,13 +53,20 @@ impl Subject for Session {
         Self { near, far, name_count: 0 }
     }
 
+    fn plan(&mut self, (_, procedure): (&str, Self::Procedure), site: &Site, rng: &mut Rng) -> Vec<Step> {
+        procedure(self, site, rng)
+    }
+
     fn fault(&mut self, fault: Fault, rng: &mut Rng) -> Vec<Step> {
         let server = pick(Self::SERVERS, rng);
         let power_cycle = vec![Action::PowerCycle(server).into()];
         match fault {
             Fault::Crash => power_cycle,
             Fault::Reboot => [power_cycle, vec![start_daemons(server)]].concat(),
-            Fault::LostDisk => [pool::lose_disk(server, rng.u8(1..=2)), vec![start_daemons(server)]].concat(),
+            Fault::LostDisk => {
+                [self.near.render_all(volume::lose_disk(server, rng.u8(1..=2))), vec![start_daemons(server)]]
+                    .concat()
+            }
             Fault::Partition => vec![Step::lab("partition near far")],
             Fault::Stall => unreachable!("not one of the session's faults"),
         }

@@ -2,11 +2,11 @@
 
 use anyhow::Context;
 use fastrand::Rng;
+use procedures::{Fault, pick};
 
 use super::promise::{Place, Places, Promise};
-use super::recipe::pick;
 use super::step::{Action, Step};
-use super::subject::{Fault, Procedure, Subject, Survey};
+use super::subject::{Procedure, Subject, Survey};
 use super::{hardware, load};
 use crate::site::Site;
 
@@ -36,7 +36,7 @@ pub struct Mirror {
 impl Subject for Mirror {
     const SERVERS: &'static [&'static str] = &["a", "b"];
     const WRITERS: &'static [&'static str] = Self::SERVERS;
-    const PROCEDURES: &'static [Procedure<Self>] = &[
+    const PROCEDURES: &'static [(&'static str, Self::Procedure)] = &[
         ("switch", Self::switch),
         ("fail-over", Self::fail_over),
         ("grow", Self::grow),
@@ -46,6 +46,8 @@ impl Subject for Mirror {
         ("upgrade", Self::upgrade),
     ];
     const FAULTS: &'static [Fault] = &[Fault::Crash, Fault::Reboot, Fault::LostDisk, Fault::Partition];
+
+    type Procedure = Procedure<Self>;
 
     fn set_up(site: &Site, _rng: &mut Rng) -> Self {
         for server in site.servers() {
@@ -59,6 +61,10 @@ impl Subject for Mirror {
         a.wait(&is_in_sync());
         a.run(&format!("drbdadm primary r0; {}", start_service()));
         Self { size_mib: FIRST_SIZE_MIB }
+    }
+
+    fn plan(&mut self, (_, procedure): (&str, Self::Procedure), site: &Site, rng: &mut Rng) -> Vec<Step> {
+        procedure(self, site, rng)
     }
 
     fn fault(&mut self, fault: Fault, rng: &mut Rng) -> Vec<Step> {

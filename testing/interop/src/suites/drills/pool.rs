@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
+use procedures::volume::{self, Brick, State, Step as Planned};
 use regex::Regex;
 
 use super::promise::{Place, Places};
@@ -115,51 +116,98 @@ impl Pool {
         )
     }
 
-    /// The steps of docs/gluster-bricks.md that replace a disk. The server is off while the disk is swapped.
+    /// The volume as the procedures see it. The administrator's server is the first of `servers`.
+    pub fn state(&self, servers: &[&'static str]) -> State {
+        State {
+            servers: servers.to_vec(),
+            bricks: self.bricks.iter().map(|it| Brick { server: it.server, path: it.path.clone() }).collect(),
+            set_size: self.replica_count,
+            snapshots: self.snapshots.keys().cloned().collect(),
+        }
+    }
+
     pub fn replace_disk(&self, server: &'static str, disk: u8) -> Vec<Step> {
-        let on_disk = Places::Below(server, format!("/disk{disk}/"));
-        let bricks: Vec<String> =
-            self.bricks.iter().filter(|brick| on_disk.contains(brick)).map(address).collect();
-        let reset = format!("volume reset-brick {}", self.volume);
-        let mut steps: Vec<Step> =
-            bricks.iter().map(|brick| self.gluster(format!("{reset} {brick} start"))).collect();
-        steps.extend(lose_disk(server, disk));
-        steps.push(self.await_peers());
-        steps
-            .extend(bricks.iter().map(|brick| self.gluster(format!("{reset} {brick} {brick} commit force"))));
-        steps
+        self.render_all(volume::replace_disk(&self.state(&[self.server]), server, disk))
+    }
+
+    /// The steps that take a snapshot, and restore it after `meanwhile`.
+    pub fn snapshot_and_restore(&self, name: &str, meanwhile: Vec<Step>) -> Vec<Step> {
+        let take = vec![self.render(Planned::CreateSnapshot(name.to_owned()))];
+        [take, meanwhile, self.render_all(volume::restore_snapshot(name))].concat()
     }
 
     pub fn await_peers(&self) -> Step {
         Step::wait(self.server, "gluster pool list > /run/peers; ! grep Disconnected /run/peers")
     }
 
-    /// The steps of docs/gluster-snapshots.md that take a snapshot, and restore it after `meanwhile`.
-    pub fn snapshot_and_restore(&self, name: &str, meanwhile: Vec<Step>) -> Vec<Step> {
-        let volume = self.volume;
-        let take = vec![self.gluster(format!("snapshot create {name} {volume} no-timestamp"))];
-        let restore = vec![
-            self.gluster(format!("volume stop {volume}")),
-            self.gluster(format!("snapshot restore {name}")),
-            self.gluster(format!("volume start {volume}")),
-        ];
-        [take, meanwhile, restore].concat()
+    /// Waits until all bricks answer, and none has anything to heal.
+    pub fn await_heal(&self) -> Step {
+        let script = format!(
+            "gluster volume heal {0} > /dev/null
+            gluster volume heal {0} info | grep '^Number of entries' > /run/counts; ! grep -v ': 0$' /run/counts",
+            self.volume
+        );
+        Step::wait(self.server, script)
+    }
+
+    pub fn render_all(&self, steps: Vec<Planned>) -> Vec<Step> {
+        steps.into_iter().map(|step| self.render(step)).collect()
+    }
+
+    /// What the administrator types, or the lab does, for a step of a procedure.
+    fn render(&self, step: Planned) -> Step {
+        let name = self.volume;
+        let removal = |bricks: &[Brick]| format!("remove-brick {name} {}", list(bricks));
+        match step {
+            Planned::Start => self.gluster(format!("volume start {name}")),
+            Planned::Stop => self.gluster(format!("volume stop {name}")),
+            Planned::AddSet(bricks) => self.gluster(format!("volume add-brick {name} {}", list(&bricks))),
+            Planned::StartRebalance => self.gluster(format!("volume rebalance {name} start")),
+            Planned::AwaitRebalance => self.await_migration(&format!("rebalance {name}")),
+            Planned::StartRemoval(bricks) => self.gluster(format!("volume {} start", removal(&bricks))),
+            Planned::AwaitRemoval(bricks) => self.await_migration(&removal(&bricks)),
+            Planned::CommitRemoval(bricks) => self.gluster(format!("volume {} commit", removal(&bricks))),
+            Planned::AddReplicas(count, bricks) => {
+                self.gluster(format!("volume add-brick {name} replica {count} {}", list(&bricks)))
+            }
+            Planned::RemoveReplicas(count, bricks) => {
+                self.gluster(format!("volume remove-brick {name} replica {count} {} force", list(&bricks)))
+            }
+            Planned::ReplaceBrick { old, new } => {
+                self.gluster(format!("volume replace-brick {name} {old} {new} commit force"))
+            }
+            Planned::StartReset(brick) => self.gluster(format!("volume reset-brick {name} {brick} start")),
+            Planned::CommitReset { brick, accepts_loss } => {
+                let option = if accepts_loss { "--accept-data-loss " } else { "" };
+                self.gluster(format!("{option}volume reset-brick {name} {brick} {brick} commit force"))
+            }
+            Planned::CreateSnapshot(snapshot) => {
+                self.gluster(format!("snapshot create {snapshot} {name} no-timestamp"))
+            }
+            Planned::RestoreSnapshot(snapshot) => self.gluster(format!("snapshot restore {snapshot}")),
+            Planned::DeleteSnapshot(snapshot) => {
+                self.gluster(format!("snapshot delete {snapshot}")).discarding(Places::OwnedBy(snapshot))
+            }
+            Planned::AwaitHeal => self.await_heal(),
+            Planned::AwaitPeers => self.await_peers(),
+            Planned::AwaitWrites => load::progress(volume::CLIENT),
+            Planned::PowerCycle(server) => Action::PowerCycle(server).into(),
+            Planned::StartGlusterd(server) => Step::run(server, START_GLUSTERD),
+            Planned::SwapDisk(server, disk) => hardware::swap_disk(server, disk),
+            Planned::MountDisks(server) => hardware::mount_disks(server),
+            Planned::Partition(one, other) => Step::lab(format!("partition {one} {other}")),
+            Planned::Stall(servers) => Action::Stall(servers).into(),
+            Planned::Install(server) => Action::Install(server).into(),
+            // Status 3 says that a daemon keeps the old program: here `glusterd`, which no systemd runs.
+            Planned::Upgrade(server) => Step::run(server, "lockstep upgrade || test $? = 3"),
+            Planned::UpgradeBricks(server) => Step::run(server, "lockstep upgrade --bricks || test $? = 3"),
+        }
     }
 }
 
-/// The steps after which a server runs again, with a blank disk in the place of `disk`.
-pub fn lose_disk(server: &'static str, disk: u8) -> Vec<Step> {
-    vec![
-        Action::PowerCycle(server).into(),
-        hardware::swap_disk(server, disk),
-        hardware::mount_disks(server),
-        Step::run(server, START_GLUSTERD),
-    ]
-}
-
-/// A brick as commands name it.
-pub fn address(brick: &Place) -> String {
-    format!("{}:{}", brick.server, brick.path)
+/// Bricks as commands name them.
+pub fn list(bricks: &[Brick]) -> String {
+    Vec::from_iter(bricks.iter().map(Brick::to_string)).join(" ")
 }
 
 /// Parses `HOST:PATH`, where the host is a server's name or address.

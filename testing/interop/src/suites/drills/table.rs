@@ -1,7 +1,8 @@
 //! Drills with a name. Each is the shortest sequence that has shown one kind of fault.
 
-use super::recipe::{Episode, Mistake, Recipe};
-use super::subject::{Fault, Kind};
+use procedures::{Episode, Fault, Kind, Mistake, Sequence};
+
+use super::recipe::Recipe;
 
 pub fn recipes() -> Vec<Recipe> {
     let printed = Episode::as_printed;
@@ -28,8 +29,7 @@ pub fn recipes() -> Vec<Recipe> {
         name: name.to_owned(),
         is_quick,
         kind,
-        seed: 0,
-        episodes,
+        sequence: Sequence { seed: 0, episodes },
     };
     rows.into_iter().map(recipe).collect()
 }
