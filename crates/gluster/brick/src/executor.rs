@@ -67,7 +67,8 @@ impl Executor {
                 answer
             }
         };
-        if policy.invalidation_timeout.is_some() {
+        // An UNLINK can announce a migration.
+        if policy.invalidation_timeout.is_some() || matches!(request, Request::Unlink(_)) {
             answer.upcalls.append(&mut self.caches.take_upcalls());
         }
         answer

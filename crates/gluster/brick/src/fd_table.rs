@@ -4,7 +4,7 @@
 //! - A file is in the index exactly once while it is in a client's table, or in a reservation's.
 //! - An inode has an entry, or a link in `.glusterfs/unlink`, only while it is open.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -14,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, Result};
 use uuid::Uuid;
 
+use crate::client::ClientId;
 use crate::disk::Fd;
 use crate::object::Object;
 use crate::parked::ParkedLink;
@@ -35,6 +36,8 @@ pub struct OpenFile {
 /// The process that opened a file on its client, and the flags of open(2).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Opener {
+    /// `None` for a descriptor of the brick itself.
+    pub client: Option<ClientId>,
     pub pid: i32,
     pub flags: OpenFlags,
 }
@@ -141,6 +144,11 @@ impl OpenInodes {
     /// The number of open descriptors on an inode, across all clients.
     pub fn count(&self, gfid: &Gfid) -> usize {
         self.state().by_gfid.get(gfid).map_or(0, |files| count_of_clients(files))
+    }
+
+    /// The clients that have an inode open.
+    pub fn holders(&self, gfid: &Gfid) -> BTreeSet<ClientId> {
+        self.state().by_gfid.get(gfid).into_iter().flatten().filter_map(|file| file.opener.client).collect()
     }
 
     /// Whether a client has the file open for writing.

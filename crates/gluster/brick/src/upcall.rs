@@ -219,6 +219,16 @@ impl ClientCaches {
         self.count_invalidations(flags, self.registry.notify_others(gfid, client, timeout, upcall));
     }
 
+    /// Tells the other clients that have the source of a finished migration open to move their descriptors. It does
+    /// not depend on `features.cache-invalidation`, because only a descriptor on the destination keeps the file.
+    pub fn announce_migration(&self, client: ClientId, gfid: Gfid) {
+        let notice = |holder| {
+            invalidation(holder, gfid, CacheInvalidation::MIGRATED, Duration::ZERO, &Iatt::default(), &[])
+        };
+        let holders = self.store.open_inodes().holders(&gfid).into_iter().filter(|holder| *holder != client);
+        self.registry.state().upcalls.extend(holders.map(notice));
+    }
+
     fn count_invalidations(&self, flags: u32, count: usize) {
         for (name, _) in COUNTERS.iter().filter(|(_, counted)| count > 0 && flags & counted != 0) {
             self.statistics.record_upcalls(name, count as u64);

@@ -37,6 +37,9 @@ pub const HAS_OVERWRITER: &str = "lockstep.has-overwriter";
 /// open. Clients keep the shards of such a file.
 pub const UNLINKED_LOOKUP: &str = "unlinked-lookup";
 
+/// `GLUSTERFS_OPEN_FD_COUNT`: the xdata key that asks how often a file is open on a brick.
+pub const OPEN_COUNT: &str = "glusterfs.open-fd-count";
+
 /// The directory in a brick's root that holds GlusterFS's internal files.
 pub const INTERNAL_DIR: &str = ".glusterfs";
 

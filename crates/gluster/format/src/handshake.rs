@@ -87,6 +87,17 @@ structures! {
     }
 }
 
+impl CacheInvalidation<'_> {
+    /// `UP_EXPLICIT_LOOKUP`: the flag for a file that the client must look for on other subvolumes.
+    pub const MIGRATED: u32 = 0x1000;
+
+    /// The file, if this upcall says that it has migrated.
+    pub fn migrated_file(&self) -> Option<Gfid> {
+        let gfid = uuid::Uuid::try_parse_ascii(&self.gfid).ok()?;
+        (self.flags & Self::MIGRATED != 0).then_some(gfid.into_bytes())
+    }
+}
+
 /// The list of RPC programs that a server offers (`gf_dump_rsp`).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DumpReply<'a> {

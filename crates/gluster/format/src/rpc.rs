@@ -46,6 +46,19 @@ pub struct Caller<'a> {
     pub time: Option<CallTime>,
 }
 
+impl Caller<'_> {
+    /// The same process, user and groups, for a later call.
+    pub fn credentials(&self) -> Caller<'static> {
+        Caller {
+            pid: self.pid,
+            uid: self.uid,
+            gid: self.gid,
+            groups: self.groups.clone(),
+            ..Caller::default()
+        }
+    }
+}
+
 /// The bit in [`CallTime::changes`] that updates the inode's ctime (`MDATA_CTIME`).
 pub const CTIME: u32 = 1;
 /// The bit in [`CallTime::changes`] that updates the inode's mtime (`MDATA_MTIME`).

@@ -76,7 +76,7 @@ struct Registrations {
     to_poll: Vec<Arc<dyn Source>>,
     /// The sources from which a copier has received.
     received: Vec<Arc<dyn Source>>,
-    spawned: Vec<Task>,
+    spawned: Vec<Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>>,
     timers: BTreeMap<Instant, Vec<oneshot::Sender<()>>>,
 }
 
@@ -225,7 +225,12 @@ impl Reactor {
     }
 
     pub fn spawn(&self, task: Task) {
-        self.registrations.lock().spawned.push(task);
+        self.spawn_local(|| task);
+    }
+
+    /// Runs a task that is not `Send`, and that `make` therefore makes on the reactor's thread.
+    pub fn spawn_local<F: Future<Output = ()> + 'static>(&self, make: impl FnOnce() -> F + Send + 'static) {
+        self.registrations.lock().spawned.push(Box::new(|| Box::pin(make())));
         self.notify();
     }
 
@@ -257,7 +262,7 @@ impl Reactor {
             while let Some(due) = registrations.timers.first_entry().filter(|first| *first.key() <= now) {
                 due.remove().into_iter().for_each(|timer| _ = timer.send(()));
             }
-            tasks.extend(registrations.spawned.drain(..).map(|task| task as LocalBoxFuture<'static, ()>));
+            tasks.extend(registrations.spawned.drain(..).map(|make| make()));
             let next_timer = registrations.timers.first_key_value().map(|(due, _)| *due);
             let to_poll = std::mem::take(&mut registrations.to_poll);
             let received = std::mem::take(&mut registrations.received);

@@ -27,6 +27,7 @@ fn serve(test: &str, layout: &str, settings: &[&str]) -> TestLab {
     lab.inside("a", &format!("{GLUSTER} volume start v"));
     for (name, text) in [
         ("replace", include_str!("gluster_open_files/replace.py")),
+        ("idle", include_str!("gluster_open_files/idle.py")),
         ("removed", include_str!("gluster_open_files/removed.py")),
     ] {
         lab.inside("a", &format!("cat > /root/{name}.py <<'END'\n{text}END"));
@@ -100,6 +101,36 @@ fn removed_files_outlast_a_restart_of_all_bricks() {
     );
     lab.inside("a", &format!("timeout 60 python3 /root/removed.py /one /two '{restart}'"));
     await_freed(&lab);
+}
+
+#[test]
+fn idle_files_outlast_a_rebalance_and_their_removal() {
+    if !can_run("idle_files_outlast_a_rebalance_and_their_removal") {
+        return;
+    }
+    let lab = serve("open-moved", "a:/bricks/1 a:/bricks/2", &[]);
+    mount_twice(&lab, "rw");
+    let removal = format!("{GLUSTER} volume remove-brick v a:/bricks/1");
+    let drain = format!(
+        "ls /bricks/1/idle* && {removal} start && until {removal} status | grep completed; do sleep 0.2; done && ! ls /bricks/1/idle*"
+    );
+    lab.inside("a", &format!("chmod 777 /one && timeout 60 python3 /root/idle.py '{drain}' remove"));
+}
+
+#[test]
+fn removed_files_are_reopened_on_a_volume_that_squashes_root() {
+    if !can_run("removed_files_are_reopened_on_a_volume_that_squashes_root") {
+        return;
+    }
+    let settings = ["storage.owner-uid 1000", "server.root-squash on"];
+    let lab = serve("open-squashed", "replica 2 a:/bricks/1 a:/bricks/2", &settings);
+    mount_twice(&lab, "rw");
+    // A brick keeps the files for a while by itself, so using them would not show that they are open.
+    let restart = format!(
+        "{GLUSTER} volume stop v && {GLUSTER} volume start v && \
+         until [ $({GLUSTER} volume top v open | grep -c \"Current open fds: 8,\") = 2 ]; do sleep 0.2; done"
+    );
+    lab.inside("a", &format!("timeout 60 python3 /root/idle.py remove '{restart}'"));
 }
 
 #[test]

@@ -250,15 +250,10 @@ impl Mount {
         assert!(world.had_fault || is_refusal, "{errno:?} without a fault");
     }
 
-    /// Asserts that a fault explains an error on an open file. So does the file's removal, if that takes the destination of
-    /// its migration.
+    /// Asserts that a fault explains an error on an open file.
     pub fn check_file_error_has_cause(&self, file: Id, errno: Errno) {
         self.check_error_has_cause(errno);
-        let world = self.world();
-        assert!(
-            world.had_fault || world.shape.rebalance.is_some() && world.history.is_condemned(file),
-            "{errno:?} on the open file #{file} without a fault"
-        );
+        assert!(self.world().had_fault, "{errno:?} on the open file #{file} without a fault");
     }
 
     /// Runs a simulated file system operation and logs it for the consistency checker. `writes` lists the

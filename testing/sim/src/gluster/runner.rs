@@ -263,6 +263,9 @@ impl Runner {
                 (Effect::Connected, Some(process)) => {
                     process.start(async |mount| mount.distribution().descriptors().reopen().await)
                 }
+                (Effect::Migrated(gfid), Some(process)) => process.start(async move |mount| {
+                    mount.distribution().descriptors().follow_migration(gfid).await
+                }),
                 (Effect::Contended(gfid, domain), Some(process)) => {
                     process.mount.distribution().yield_lock(&gfid, &domain);
                 }

@@ -8,7 +8,7 @@ use gluster_brick::Upcall;
 use gluster_client::{CompoundPurpose, Payload, RawReply, Scope, Session, Task, Transport};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
-use gluster_format::handshake::RangeContention;
+use gluster_format::handshake::{CacheInvalidation, RangeContention};
 use gluster_format::lease::Recall;
 use gluster_format::program::Callback;
 use gluster_format::rpc::Caller;
@@ -125,6 +125,13 @@ impl World {
             let RangeContention { gfid, domain, .. } =
                 RangeContention::read(&mut Reader::new(&notice.arguments)).expect("a notice");
             self.effects.push((self.connections[connection].client, Effect::Contended(gfid, domain.into())));
+        }
+        if notice.procedure == Callback::CacheInvalidation {
+            let file = CacheInvalidation::read(&mut Reader::new(&notice.arguments))
+                .expect("a notice")
+                .migrated_file();
+            self.effects
+                .extend(file.map(|gfid| (self.connections[connection].client, Effect::Migrated(gfid))));
         }
         if let (Callback::RecallLease, Some(session)) =
             (notice.procedure, &mut self.connections[connection].session)

@@ -99,6 +99,8 @@ pub enum Effect {
     Connected,
     /// Another client wants the lock on this inode, in this domain.
     Contended(Gfid, Vec<u8>),
+    /// A file that the client has open has migrated.
+    Migrated(Gfid),
     Killed,
     Restarted,
 }

@@ -114,7 +114,7 @@ impl CreateOps {
         let parent_post = self.caches.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
         self.caches.invalidate_others(call.client.id, directory.gfid, UP_TIMES, &parent_post, &[]);
         let xdata = echo(&request.xdata, &Object::Open(Arc::clone(&fd)));
-        let opener = Opener { pid: call.caller.pid, flags: request.flags };
+        let opener = Opener { client: Some(call.client.id), pid: call.caller.pid, flags: request.flags };
         let fd =
             call.client.fd_table.add(OpenFile::new(gfid, fd, false, opener), self.store.open_inodes())?;
         Ok(Success::with_xdata(Created { attributes, fd, parent_pre, parent_post }, xdata))

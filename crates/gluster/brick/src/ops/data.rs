@@ -99,7 +99,7 @@ impl DataOps {
             inode.open(flags)?
         };
         self.caches.touch_on_open(call, &object, request.gfid)?;
-        let opener = Opener { pid: call.caller.pid, flags: request.flags };
+        let opener = Opener { client: Some(call.client.id), pid: call.caller.pid, flags: request.flags };
         let fd = call
             .client
             .fd_table

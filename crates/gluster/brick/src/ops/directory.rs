@@ -89,7 +89,7 @@ impl DirectoryOps {
                 fd
             }
         };
-        let opener = Opener { pid: call.caller.pid, flags: O_RDONLY };
+        let opener = Opener { client: Some(call.client.id), pid: call.caller.pid, flags: O_RDONLY };
         let fd = call
             .client
             .fd_table

@@ -120,7 +120,8 @@ impl EntryOps {
         {
             return Err(Errno::BUSY.into());
         }
-        if request.xdata.contains("unlink-only-if-dht-linkto-file") && !is_link_file(&object)? {
+        let is_for_link_file = request.xdata.contains("unlink-only-if-dht-linkto-file");
+        if is_for_link_file && !is_link_file(&object)? {
             return Err(Errno::BUSY.into());
         }
         let kept = self.trash.link_into_trash(call, &directory, &request.name, &stat);
@@ -147,6 +148,9 @@ impl EntryOps {
         let post = self.caches.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
         if let Some(gfid) = gfid {
             self.caches.invalidate_others(call.client.id, gfid, UP_NLINK_FLAGS, &Iatt::default(), &[&post]);
+            if is_for_link_file && links <= LINKS_OF_ONE_NAME {
+                self.caches.announce_migration(call.client.id, gfid);
+            }
         }
         Ok(Success::with_xdata(PrePost { pre, post }, xdata))
     }

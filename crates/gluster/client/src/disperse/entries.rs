@@ -208,12 +208,12 @@ impl EntryOps<'_> {
         let is_agreed = |brick: usize| agreed.is_ok_and(|it| it.contains(brick));
         for (brick, Reply { body, .. }) in opened.extract_if(.., |(brick, _)| !is_agreed(*brick)) {
             let fds = [(brick, body.fd as i64)];
-            drop(self.set.descriptors().new_file((body.attributes.gfid, O_RDONLY), &connected, fds));
+            drop(self.set.descriptors().new_file((body.attributes.gfid, caller, O_RDONLY), &connected, fds));
         }
         let Some((_, mut reply)) = opened.first().cloned() else { return answers.take(agreed?) };
         let gfid = reply.body.attributes.gfid;
         let fds = opened.iter().map(|(brick, reply)| (*brick, reply.body.fd as i64));
-        let file = self.set.descriptors().new_file((gfid, create.flags), &connected, fds);
+        let file = self.set.descriptors().new_file((gfid, caller, create.flags), &connected, fds);
         let fd = self.set.descriptors().register(file, connection)?;
         if reply.body.attributes.size != 0 {
             self.set.descriptors().truncate_if_asked(caller, gfid, fd, create.flags).await?;

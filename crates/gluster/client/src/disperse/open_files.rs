@@ -30,6 +30,8 @@ pub struct OpenFile {
     gfid: Gfid,
     /// The flags that the application gave.
     flags: OpenFlags,
+    /// The user who has opened the file, as whom it is reopened if the bricks refuse root.
+    opener: Caller<'static>,
     transport: Arc<dyn Transport>,
     state: Mutex<State>,
 }
@@ -136,12 +138,17 @@ impl Descriptors<'_> {
     /// Wraps the descriptors that the bricks returned. They are closed unless the file is registered.
     pub(super) fn new_file(
         self,
-        (gfid, flags): (Gfid, OpenFlags),
+        (gfid, opener, flags): (Gfid, &Caller<'_>, OpenFlags),
         connected: &ConnectionSnapshot,
         fds: impl IntoIterator<Item = (usize, i64)>,
     ) -> OpenFile {
-        let file =
-            OpenFile { gfid, flags, transport: Arc::clone(&self.set.transport), state: Mutex::default() };
+        let file = OpenFile {
+            gfid,
+            flags,
+            opener: opener.credentials(),
+            transport: Arc::clone(&self.set.transport),
+            state: Mutex::default(),
+        };
         self.add_descriptors(&file, connected, fds);
         file
     }
@@ -181,7 +188,7 @@ impl Descriptors<'_> {
 
     pub(super) async fn open(self, caller: &Caller<'_>, open: &Open<'_>) -> Result<RawReply> {
         let (connection, flags) = (self.set.connection(), brick_flags(open.flags));
-        let new_file = || self.new_file((open.gfid, open.flags), &self.set.snapshot(), []);
+        let new_file = || self.new_file((open.gfid, caller, open.flags), &self.set.snapshot(), []);
         let mut file = new_file();
         let (all, needed) = (self.set.all(), self.set.data_bricks());
         let mut answers = self.open_on(&file, all, caller, flags).await;
@@ -243,7 +250,9 @@ impl Descriptors<'_> {
         let holders = self.set.all().filter(|brick| file.fd(self.set.numbers[*brick]) != ANONYMOUS_FD);
         let up = self.set.snapshot().still_connected();
         let flags = brick_flags(file.flags) & !CREATION_FLAGS;
-        let opened = self.open_on(file, up.difference(holders), &Caller::default(), flags).await.succeeded();
+        let as_root = self.open_on(file, up.difference(holders), &Caller::default(), flags).await;
+        let as_user = self.open_on(file, as_root.failed_with(Errno::ACCES), &file.opener, flags).await;
+        let opened = as_root.succeeded().union(as_user.succeeded());
         self.set.posix_locks().retake_locks(file, holders, opened).await;
     }
 

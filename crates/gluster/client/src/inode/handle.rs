@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use async_lock::{RwLock, RwLockReadGuardArc, RwLockWriteGuard};
 use gluster_format::fop::{ANONYMOUS_FD, LockRange};
 use gluster_format::open_flags::{O_ACCMODE, O_DIRECT, O_WRONLY, OpenFlags};
-use gluster_format::rpc::CallTime;
+use gluster_format::rpc::{CallTime, Caller};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::write_failure::WriterState;
@@ -79,6 +79,8 @@ pub struct Handle {
     pub inode: Arc<Inode>,
     /// The flags with which the file is open on the bricks.
     pub(crate) flags: OpenFlags,
+    /// The user who has opened the file, as whom it is reopened if the bricks refuse root.
+    pub(crate) opener: Caller<'static>,
     opened: Mutex<HandleState>,
     pub(crate) writer: WriterState,
     /// Serializes reopening the file on reconnected bricks.
@@ -113,7 +115,7 @@ impl Handle {
 
     pub(crate) fn new(
         inode: Arc<Inode>,
-        flags: OpenFlags,
+        (opener, flags): (&Caller<'_>, OpenFlags),
         fds: Fds,
         connected: ConnectionSnapshot,
     ) -> Arc<Self> {
@@ -128,14 +130,22 @@ impl Handle {
             write_time: Weak::new(),
         };
         let (opened, writer, reopen_lock) = (opened.into(), WriterState::default(), ().into());
-        let handle = Arc::new(Self { inode, flags, opened, writer, reopen_lock, loans: Arc::default() });
+        let handle = Arc::new(Self {
+            inode,
+            flags,
+            opener: opener.credentials(),
+            opened,
+            writer,
+            reopen_lock,
+            loans: Arc::default(),
+        });
         handle.inode.register_handle(&handle);
         handle
     }
 
     /// The same open file and POSIX locks in the next graph.
     pub(crate) fn moved(&self, inode: Arc<Inode>, fds: Fds, connected: ConnectionSnapshot) -> Arc<Self> {
-        let handle = Self::new(inode, self.flags, fds, connected);
+        let handle = Self::new(inode, (&self.opener, self.flags), fds, connected);
         let old = self.opened();
         (handle.opened().locks, handle.opened().failure) = (old.locks.clone(), old.failure);
         handle.withhold_flags(old.withheld_flags);

@@ -75,7 +75,12 @@ impl<'v> DeferredOps<'v> {
     /// The handle gets its descriptors in [`Self::apply`].
     pub fn register_file(self, at: usize, attributes: &Iatt, flags: OpenFlags) -> Arc<Handle> {
         let inode = self.volume.register_new_inode(at, attributes, BrickSet::NONE);
-        Handle::new(inode, flags, self.volume.anonymous_fds(at), self.subvolumes[at].snapshot_connections())
+        Handle::new(
+            inode,
+            (&Caller::default(), flags),
+            self.volume.anonymous_fds(at),
+            self.subvolumes[at].snapshot_connections(),
+        )
     }
 
     pub fn register_directory(

@@ -112,7 +112,7 @@ impl<'v> Creator<'v> {
         let best = replies.into_best(BrickSet::NONE)?;
         let attributes = best.body::<Created>()?.attributes;
         let inode = self.volume.register_new_inode(at, &attributes, made);
-        Ok((Handle::new(inode, flags, Fds::new(at, fds), connected), attributes))
+        Ok((Handle::new(inode, (caller, flags), Fds::new(at, fds), connected), attributes))
     }
 
     /// Bricks store the xattrs in `extra` on the new inode.

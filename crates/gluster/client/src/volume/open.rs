@@ -59,7 +59,7 @@ impl Descriptors<'_> {
             }
             opened => opened?,
         };
-        Ok(Handle::new(inode, flags, fds, connected))
+        Ok(Handle::new(inode, (caller, flags), fds, connected))
     }
 
     /// Descriptors for reading a file that is unlinked but open. Upstream's bricks do not open such a file again.

@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
-use gluster_format::brick::UNLINKED_LOOKUP;
+use gluster_format::brick::{OPEN_COUNT, UNLINKED_LOOKUP};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Link, Lookup, PrePost, Reply, Request, Unlink};
 use gluster_format::rpc::Caller;
@@ -16,9 +16,6 @@ use crate::keys::internal_xdata;
 use crate::layout::LINK;
 use crate::subvolume::Subvolume;
 use crate::{Errno, RawReply, Result};
-
-/// The xdata key that asks how often a file is open on a brick.
-const OPEN_COUNT: &str = "glusterfs.open-fd-count";
 
 /// The bricks that have the file, if every brick has replied and none has it open or under a name.
 async fn orphans_on(subvolume: &Subvolume, gfid: Gfid) -> BrickSet {

@@ -1,6 +1,7 @@
 //! Reopens files, and reacquires their POSIX locks, on bricks that have reconnected or that a file has
 //! migrated to.
 
+use gluster_format::Gfid;
 use gluster_format::dict::Dict;
 use gluster_format::fop::{
     ANONYMOUS_FD, Lk, LockCommand, LockRange, Open, OpenedFd, Release, Reply, Request,
@@ -33,6 +34,20 @@ impl Descriptors<'_> {
         for handle in self.volume.inodes.handles() {
             // An error is reported at the handle's next use.
             let _ = self.current_fds(&handle).await;
+        }
+    }
+
+    /// Moves a file's descriptors after a brick has announced its migration. An idle program would otherwise lose the
+    /// file if it is removed. An error is reported at a handle's next use.
+    pub async fn follow_migration(self, gfid: Gfid) {
+        let Some(inode) = self.volume.inodes.find(&gfid).filter(|inode| self.volume.can_migrate(inode))
+        else {
+            return;
+        };
+        if self.volume.resolver().find_file(gfid).await.is_ok() {
+            for handle in inode.handles() {
+                let _ = self.current_fds(&handle).await;
+            }
         }
     }
 
@@ -163,9 +178,17 @@ async fn open_again(
     occasion: Occasion,
 ) -> Vec<Replies> {
     let open = Open { gfid: handle.inode.gfid, flags: handle.flags & !CREATION_FLAGS, ..Open::default() };
-    let open_on =
-        async |bricks| subvolume.call(bricks, &Caller::default(), &[], |_| Request::Open(open.clone())).await;
-    let mut replies = vec![open_on(bricks).await];
+    let open_on = async |bricks| {
+        let request = |_| Request::Open(open.clone());
+        let mut replies = vec![subvolume.call(bricks, &Caller::default(), &[], request).await];
+        // The volume squashes root.
+        let denied = replies[0].failed_with(Errno::ACCES);
+        if !denied.is_empty() {
+            replies.push(subvolume.call(denied, &handle.opener, &[], request).await);
+        }
+        replies
+    };
+    let mut replies = open_on(bricks).await;
     let absent = replies[0].absent();
     let is_urgent = occasion == Occasion::BrickChange
         || !handle.locks().is_empty()
@@ -173,7 +196,7 @@ async fn open_again(
     let replicas = subvolume.replicas().filter(|set| !absent.is_empty() && set.replica_count() > 1);
     let Some(set) = replicas.filter(|_| is_urgent) else { return replies };
     if set.names().fill_path(open.gfid, Absence::OfOpenFile).await {
-        replies.push(open_on(absent).await);
+        replies.extend(open_on(absent).await);
     } else if occasion == Occasion::BrickChange {
         replies.extend(set.names().open_nameless(&open, absent).await);
     }

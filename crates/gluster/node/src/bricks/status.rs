@@ -112,7 +112,7 @@ pub fn descriptors(connections: &[Arc<Connection<Session>>]) -> Dict<'static> {
             ("openfds", open().count()),
         ];
         push_numbers(&mut output, &prefix, sizes.map(|(key, size)| (key, size as i64)));
-        for (fd, Opener { pid, flags }) in open().take(remaining) {
+        for (fd, Opener { pid, flags, .. }) in open().take(remaining) {
             let entry =
                 [("pid", pid.into()), ("refcount", 1), ("flags", flags.to_host().cast_signed().into())];
             push_numbers(&mut output, &format!("{prefix}fdentry{fd}."), entry);

@@ -1,6 +1,7 @@
 //! Files that lose their name while a mount opens or uses them.
 
 use super::Replication::{Arbiter, Dispersed, Single, Three, TwoAuto};
+use super::distribution::growing;
 use super::{Shape, check, volume};
 
 fn check_on_each_kind(script: &str) {
@@ -29,4 +30,17 @@ fn an_open_file_outlasts_its_name() {
 #[test]
 fn a_file_that_is_open_for_reading_outlasts_its_name() {
     check_on_each_kind("c0 Write a w1; c0 View a p p r f r &; wait 100 &; c1 Unlink a");
+}
+
+#[test]
+fn an_idle_open_file_outlasts_its_migration_and_then_its_name() {
+    let idle = ["p"; 30].join(" ");
+    for replication in [Single, Three, Dispersed(2, 1)] {
+        for opened in [format!("Write a {idle} r f w2 s r"), format!("View a {idle} r f")] {
+            let script = format!(
+                "c0 Write a w1; remount; c0 {opened} &; c3 rebalance &; until c3>b0 Unlink &; c1 Unlink a"
+            );
+            check(&growing(replication), &script);
+        }
+    }
 }

@@ -27,6 +27,11 @@ use crate::{Errno, Result};
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
 const CATCH_UP_ROUNDS: usize = 50;
 
+/// How long a migration waits for clients to move their descriptors, and its first and longest pause. GlusterFS's client
+/// moves them only when it uses them.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(2);
+const FOLLOW_PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(200)];
+
 /// A file under migration, open on its source and destination. The rebalance process holds the source's
 /// `dht.file.migrate` lock.
 pub(super) struct Migration<'a> {
@@ -153,7 +158,20 @@ impl<'a> Migration<'a> {
         let switched = self.source.file.frozen(switch).await;
         // An unreachable brick has dropped the lock with the connection.
         let _ = self.source.posix_lock(LockCommand::Set, LockKind::Unlock).await;
-        switched
+        switched?;
+        Box::pin(self.await_followers()).await;
+        Ok(())
+    }
+
+    /// Waits until no client has the retired source open. Its bricks have told the clients to open the destination
+    /// instead. Meanwhile the caller's lock on the name, and its descriptors, keep the file from being removed.
+    async fn await_followers(&self) {
+        let (mut waited, mut pause) = (Duration::ZERO, FOLLOW_PAUSES[0]);
+        while waited < FOLLOW_TIMEOUT && self.source.has_other_holders().await {
+            let _ = self.source.file.volume.transport.sleep(pause).await;
+            waited += pause;
+            pause = FOLLOW_PAUSES[1].min(2 * pause);
+        }
     }
 
     /// Flushes the source too: clients would stop mirroring if it lost its phase-1 bits in a power failure.

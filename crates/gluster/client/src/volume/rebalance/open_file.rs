@@ -2,9 +2,12 @@
 
 use std::ops::Range;
 
+use futures_util::future::join_all;
+use gluster_format::brick::{OPEN_COUNT, UNLINKED_LOOKUP};
+use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    ANONYMOUS_FD, FTruncate, Fsync, Lk, LockCommand, LockKind, LockRange, Open, OpenedFd, Read, ReadReply,
-    Release, Request, Seek, SeekOffset, Truncate, Write,
+    ANONYMOUS_FD, FTruncate, Fsync, Lk, LockCommand, LockKind, LockRange, Lookup, Open, OpenedFd, PrePost,
+    Read, ReadReply, Release, Reply, Request, Seek, SeekOffset, Truncate, Write,
 };
 use gluster_format::lock_domain;
 use gluster_format::open_flags::O_RDWR;
@@ -15,7 +18,7 @@ use crate::errno::ensure;
 use crate::lock_ranges::METADATA_START;
 use crate::replicate::{Lock, Transaction, TransactionType};
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
-use crate::{Errno, Result};
+use crate::{Errno, Payload, Result};
 
 /// A file that is open on every brick of a subvolume. Being open also keeps clients from removing it as a
 /// stale link file.
@@ -150,6 +153,21 @@ impl OpenFile<'_> {
     pub async fn free_blocks(&self) {
         let request = |fd| Request::FTruncate(FTruncate { gfid: self.file.gfid, fd, ..FTruncate::default() });
         let _ = self.call(self.file.members(), &[], request).await;
+    }
+
+    /// Whether a client has the file open too, which may be unlinked.
+    pub async fn has_other_holders(&self) -> bool {
+        let xdata: Dict<'_> =
+            Dict::from_iter([UNLINKED_LOOKUP, OPEN_COUNT].map(|key| (key.as_bytes(), Value::Uint(4))));
+        let request = Request::Lookup(Lookup { gfid: self.file.gfid, xdata, ..Lookup::default() });
+        // A disperse set would combine the replies.
+        let ask = |brick| self.file.volume.transport.call(brick, &dht_caller(), &request, Payload::default());
+        let answers = join_all(self.file.subvolume().brick_numbers().into_iter().map(ask)).await;
+        answers.iter().flatten().any(|answer| {
+            answer
+                .decode::<Reply<'_, PrePost>>()
+                .is_ok_and(|(reply, _)| reply.xdata.number(OPEN_COUNT) > Some(1))
+        })
     }
 
     /// Tests, takes or releases a POSIX lock on the whole file. Fails with EAGAIN if an application holds

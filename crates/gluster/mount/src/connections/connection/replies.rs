@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_channel::oneshot;
 use gluster_client::{CompoundPurpose, InFlightCall, Payload, RawReply};
 use gluster_format::Gfid;
-use gluster_format::handshake::RangeContention;
+use gluster_format::handshake::{CacheInvalidation, RangeContention};
 use gluster_format::lease::Recall;
 use gluster_format::program::{CALLBACK, Callback};
 use gluster_format::rpc::{Caller, Message, Reply};
@@ -41,6 +41,8 @@ struct Upcalls {
     recalled: Vec<Gfid>,
     /// The inodes and domains of the locks that another client waits for.
     contended: Vec<(Gfid, Vec<u8>)>,
+    /// The open files that have migrated away from the brick.
+    migrated: Vec<Gfid>,
 }
 
 impl State {
@@ -88,6 +90,11 @@ impl Connection {
         for (gfid, domain) in upcalls.contended {
             let volume = self.volume.lock().upgrade();
             volume.inspect(|volume| volume.yield_lock(&gfid, &domain));
+        }
+        for gfid in upcalls.migrated {
+            let Some(volume) = self.volume.lock().upgrade() else { break };
+            self.reactor
+                .spawn_local(move || async move { volume.descriptors().follow_migration(gfid).await });
         }
         if let Some(leasing) = self.leasing.as_ref().filter(|_| !upcalls.recalled.is_empty()) {
             let this = Arc::clone(self);
@@ -143,6 +150,12 @@ impl Connection {
                     let RangeContention { gfid, domain, .. } =
                         RangeContention::read(&mut reader).map_err(protocol_error)?;
                     upcalls.contended.push((gfid, domain.into_owned()));
+                }
+                (Message::Call(call), _)
+                    if call.procedure == (CALLBACK.0, CALLBACK.1, Callback::CacheInvalidation as u32) =>
+                {
+                    let notice = CacheInvalidation::read(&mut reader).ok();
+                    upcalls.migrated.extend(notice.and_then(|notice| notice.migrated_file()));
                 }
                 (Message::Call(_), _) => {}
             }
