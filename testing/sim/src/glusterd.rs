@@ -1,23 +1,30 @@
 //! Deterministic simulation of a pool of `glusterd`s under an administrator who follows the manual, makes mistakes, and
 //! meets faults. A seed plays a few episodes, each of which begins with a healthy pool, and must end with one.
+//!
+//! A seed that selects a drill on a volume plays that drill's sequence. The others play variations of its procedures.
 
 mod answers;
+mod barrier;
 mod copies;
+mod drill;
 mod faults;
+mod holdings;
 mod host;
 mod machine;
 mod network;
-mod procedures;
 mod recovery;
 mod replicas;
+mod steps;
+mod variations;
 mod world;
 
 use gluster_api::Request;
+use procedures::Kind;
 
 use crate::Outcome;
 use crate::rng::Rng;
 use crate::world::{MS, S};
-use procedures::Step;
+use variations::Action;
 use world::{Event, World};
 
 /// A defect that is put into the administrator's tools, to show that the checks find it.
@@ -39,31 +46,45 @@ pub fn run_with_defect(seed: u64, defect: Defect) -> Outcome {
 }
 
 fn simulate(seed: u64, tracing: bool, defect: Option<Defect>) -> Outcome {
-    let mut world = match World::new(seed, tracing, defect) {
+    let is_drill = Kind::of_seed(seed) == Kind::Volume;
+    let sizes: &[u64] = if is_drill { &[procedures::volume::SERVERS.len() as u64] } else { &[3, 3, 4, 4, 5] };
+    let mut world = match World::new(seed, sizes, tracing, defect) {
         Ok(world) => world,
         Err(error) => {
             let fault = format!("this simulation needs root, and trusted xattrs in /dev/shm: {error}");
             return Outcome { fault: Some(fault), trace_hash: 0, events: 0, requests: 0 };
         }
     };
-    let fault = crate::catch_panic(|| play(&mut world)).or(world.fault.take());
+    let play = || {
+        let machines = world.site.machines.len();
+        let members = if is_drill { machines } else { world.rng.within(2, machines as u64 + 1) as usize };
+        found_pool(&mut world, members);
+        match world.fault {
+            Some(_) => {}
+            None if is_drill => drill::play(&mut world, seed),
+            None => play_variations(&mut world),
+        }
+    };
+    let fault = crate::catch_panic(play).or(world.fault.take());
     Outcome { fault, trace_hash: world.trace_hash, events: world.events, requests: world.answers.successes() }
 }
 
-fn play(world: &mut World) {
-    found_pool(world);
+fn play_variations(world: &mut World) {
+    for request in variations::create(world) {
+        world.require(0, request);
+    }
     if world.fault.is_some() {
         return;
     }
     for _ in 0..world.rng.within(1, 4) {
         let fault_percent = world.rng.pick(&[0, 15, 40]);
         for _ in 0..world.rng.within(2, 7) {
-            let procedure = procedures::choose(world);
-            let own = procedures::draw(world, procedure);
-            let other = procedures::choose(world);
+            let procedure = variations::choose(world);
+            let own = variations::draw(world, procedure);
+            let other = variations::choose(world);
             let rival = match world.rng.below(6) {
-                0 => procedures::draw(world, procedure),
-                1 => procedures::draw(world, other),
+                0 => variations::draw(world, procedure),
+                1 => variations::draw(world, other),
                 _ => Vec::new(),
             };
             follow(world, own, rival, fault_percent);
@@ -74,27 +95,19 @@ fn play(world: &mut World) {
     }
 }
 
-fn found_pool(world: &mut World) {
+fn found_pool(world: &mut World, members: usize) {
     for at in 0..world.site.machines.len() {
         world.boot(at);
     }
     world.run_for(S);
-    for at in 1..world.rng.within(2, world.site.machines.len() as u64 + 1) as usize {
+    for at in 1..members {
         world.require(0, Request::Probe { host: machine::name(at) });
-    }
-    if world.fault.is_some() {
-        return;
-    }
-    for step in procedures::create(world) {
-        if let Step::Command(request) = step {
-            world.require(0, request);
-        }
     }
     world.schedule(0, Event::Background);
 }
 
 /// Takes the steps of two administrators in pairs, so that their commands overlap.
-fn follow(world: &mut World, own: Vec<Step>, rival: Vec<Step>, fault_percent: u64) {
+fn follow(world: &mut World, own: Vec<Action>, rival: Vec<Action>, fault_percent: u64) {
     let mut rival = rival.into_iter();
     for step in own {
         if world.fault.is_some() {
@@ -103,11 +116,11 @@ fn follow(world: &mut World, own: Vec<Step>, rival: Vec<Step>, fault_percent: u6
         if world.rng.chance(fault_percent) {
             faults::aim(world);
         }
-        procedures::take(world, step);
+        variations::take(world, step);
         if let Some(step) = rival.next() {
             let delay_ns = short_delay(&mut world.rng, world.site.latency_ns);
             world.run_for(delay_ns);
-            procedures::take(world, step);
+            variations::take(world, step);
         }
         world.await_answers();
         let pause_ns = world.rng.pick(&[0, 0, 100 * MS, S, 3 * S]);

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use gluster_api::snapshot::SnapshotCommand;
 use gluster_api::{BrickSpec, Refusal, Request, Response, outcome};
-use gluster_engine::pool::{Change, NewBrick, Pool};
+use gluster_engine::pool::{Change, NewBrick, Pool, SnapshotChange};
 
 /// What an answer claims.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -58,6 +59,9 @@ fn wanted_change(request: &Request) -> Option<String> {
             format!("replace {volume} {old} {new}")
         }
         Request::StartRebalance { volume, .. } => format!("rebalance {volume}"),
+        Request::Snapshot(SnapshotCommand::Create { name, .. }) => format!("take {name}"),
+        Request::Snapshot(SnapshotCommand::Restore { name, .. }) => format!("restore {name}"),
+        Request::Snapshot(SnapshotCommand::Delete { name }) => format!("drop {name}"),
         _ => return None,
     })
 }
@@ -78,8 +82,14 @@ fn made_change(change: &Change, before: &Pool) -> Option<String> {
         Change::Set { volume, options } => format!("set {volume} {options:?}"),
         Change::AddBricks { volume, bricks, .. } => format!("add {volume} {:?}", new_paths(bricks)),
         Change::RemoveBricks { volume, bricks, step, .. } => format!("remove {volume} {bricks:?} {step:?}"),
-        Change::ReplaceBrick { volume, old, new } => format!("replace {volume} {old} {new}"),
+        Change::ReplaceBrick { volume, old, new, .. } => format!("replace {volume} {old} {new}"),
         Change::StartRebalance { volume, .. } => format!("rebalance {volume}"),
+        Change::Snapshot(SnapshotChange::Create(snapshot)) => format!("take {}", snapshot.name),
+        Change::Snapshot(SnapshotChange::Exchange(restoration)) => format!("restore {}", restoration.name),
+        Change::Snapshot(SnapshotChange::Delete { name }) => format!("drop {name}"),
+        Change::Snapshot(
+            SnapshotChange::Begin(_) | SnapshotChange::Abandon { .. } | SnapshotChange::Removed { .. },
+        ) => return None,
         other => format!("{other:?}"),
     })
 }

@@ -7,7 +7,8 @@ use gluster_api::rebalance::RemovalStep;
 use gluster_api::{Brick, Request, Volume};
 use gluster_engine::pool::{Change, Pool};
 
-use super::machine::{Site, locate, names_in};
+use super::machine::{Site, directories_on, locate};
+use super::replicas::{files_in, files_of};
 
 /// The reasons for which a brick may leave with the last copy of a file. They last until the pool is healthy again.
 #[derive(Default)]
@@ -18,6 +19,8 @@ pub struct Copies {
     failed: BTreeSet<usize>,
     /// The files of which a lost disk has taken a copy, perhaps after a command that is still open has seen it.
     destroyed: BTreeSet<String>,
+    /// The bricks without replicas whose files a lost disk has taken, by volume, until a command accepts that.
+    emptied: Vec<(String, Brick)>,
 }
 
 /// The prefix of the names of a volume's files.
@@ -28,6 +31,11 @@ pub fn prefix(volume: &Volume) -> String {
 impl Copies {
     pub fn asked(&mut self, request: &Request) {
         let Request::AcceptingLoss(request) = request else { return };
+        self.emptied.retain(|(name, brick)| match &**request {
+            Request::Start { volume, .. } => volume != name,
+            Request::CommitBrick { old, .. } => *old != brick.into(),
+            _ => true,
+        });
         match &**request {
             Request::RemoveBricks { bricks, .. } => {
                 self.given_up.extend(bricks.iter().map(ToString::to_string))
@@ -46,8 +54,29 @@ impl Copies {
     }
 
     /// Records the files on a disk that is about to be lost.
-    pub fn loses_disk(&mut self, disk: &Path) {
-        self.destroyed.extend(names_in(disk).iter().flat_map(|brick| names_in(&disk.join(brick))));
+    pub fn loses_disk(&mut self, site: &Site, disk: &Path) {
+        self.destroyed.extend(directories_on(disk).iter().flat_map(|brick| files_in(brick)));
+        for volume in site.pool().volumes.iter().filter(|volume| !volume.is_redundant()) {
+            let is_lost = |brick: &&Brick| {
+                site.directory_of(brick).starts_with(disk) && !files_of(site, [*brick]).is_empty()
+            };
+            self.emptied.extend(
+                volume.bricks.iter().filter(is_lost).map(|brick| (volume.name.clone(), brick.clone())),
+            );
+        }
+    }
+
+    pub const fn destroyed(&self) -> &BTreeSet<String> {
+        &self.destroyed
+    }
+
+    /// Fails if an empty disk is served in the place of a brick without replicas.
+    pub fn check_emptied(&mut self, site: &Site) -> Result<(), String> {
+        self.emptied.retain(|(name, _)| site.pool().volume(name).is_ok_and(|volume| !volume.is_redundant()));
+        match self.emptied.iter().find(|(_, brick)| site.is_running(brick)) {
+            Some((name, brick)) => Err(format!("volume {name} serves {brick} without its files")),
+            None => Ok(()),
+        }
     }
 
     /// Records that no command is open, so that every later one must notice what has been lost.
@@ -81,17 +110,16 @@ impl Copies {
         leaving: &[String],
         is_replica: bool,
     ) -> Result<(), String> {
-        let files = |brick: &Brick| names_in(&site.directory_of(brick));
         let (gone, staying): (Vec<&Brick>, Vec<&Brick>) =
             volume.bricks.iter().partition(|brick| leaving.contains(&brick.to_string()));
-        let kept: BTreeSet<String> = staying.into_iter().flat_map(files).collect();
+        let kept = files_of(site, staying);
         for brick in gone {
             let is_excused =
                 self.given_up.contains(&brick.to_string()) || self.failed.contains(&locate(&brick.host));
             let is_lost = |name: &String| {
                 name.starts_with(&prefix(volume)) && !kept.contains(name) && !self.destroyed.contains(name)
             };
-            if let Some(name) = files(brick).into_iter().find(is_lost)
+            if let Some(name) = files_of(site, [brick]).into_iter().find(is_lost)
                 && !(is_replica && is_excused)
             {
                 return Err(format!("{brick} leaves volume {} with the last copy of {name}", volume.name));

@@ -2,7 +2,7 @@
 
 use threads::simulation::now_ns;
 
-use super::machine::{self, Machine, Program};
+use super::machine::{self, Program};
 use super::short_delay;
 use super::world::{Event, World};
 use crate::world::S;
@@ -18,9 +18,9 @@ pub enum Fault {
     PowerCut,
     /// One brick process is killed.
     BrickCrash,
-    Unmount,
+    Unmount(u8),
     /// The disk is replaced by an empty one, which is not mounted yet.
-    LostDisk,
+    LostDisk(u8),
 }
 
 /// Schedules a fault for some step of the next command. It strikes one server, or all but one.
@@ -30,8 +30,9 @@ pub fn aim(world: &mut World) {
         [Fault::Isolation, Fault::Muteness, Fault::Pause(duration_ns), Fault::DaemonCrash, Fault::PowerCut];
     let mut victims = world.members();
     let chosen = world.rng.pick(&victims);
+    let disk = world.rng.pick(&Vec::from_iter(machine::disks()));
     let fault = match world.rng.below(10) {
-        0..2 => world.rng.pick(&[Fault::BrickCrash, Fault::Unmount, Fault::LostDisk]),
+        0..2 => world.rng.pick(&[Fault::BrickCrash, Fault::Unmount(disk), Fault::LostDisk(disk)]),
         _ => world.rng.pick(&passing),
     };
     let strikes_others = passing.contains(&fault) && world.rng.chance(30);
@@ -48,7 +49,7 @@ pub fn inflict(world: &mut World, fault: Fault, at: usize) {
     if fault != Fault::BrickCrash {
         world.copies.has_failed(at);
     }
-    world.needs_repair |= matches!(fault, Fault::BrickCrash | Fault::Unmount | Fault::LostDisk);
+    world.needs_repair |= matches!(fault, Fault::BrickCrash | Fault::Unmount(_) | Fault::LostDisk(_));
     let site = world.site.clone();
     match fault {
         Fault::Isolation => site.machine(at, |machine| (machine.is_deaf, machine.is_mute) = (true, true)),
@@ -74,22 +75,23 @@ pub fn inflict(world: &mut World, fault: Fault, at: usize) {
                 machine.programs.remove(&world.rng.pick(&pids));
             }
         }),
-        Fault::Unmount => {
+        Fault::Unmount(disk) => {
             // The daemon cannot remove what a failed command has left on a disk that is away.
-            let directories = site.machine(at, |machine| machine::names_in(&machine.mount_point()));
-            let point = site.machine(at, |machine| machine.mount_point());
-            let brick = |name: String| format!("{}:{}", machine::name(at), point.join(name).display());
-            world.known_bricks.extend(directories.into_iter().map(brick));
-            site.machine(at, Machine::unmount);
+            world.known_bricks.extend(site.machine(at, |it| machine::directories_on(&it.mount_point(disk))));
+            site.machine(at, |machine| machine.unmount(disk));
         }
-        Fault::LostDisk => {
-            world.copies.loses_disk(&site.machine(at, |machine| machine.disk()));
-            site.machine(at, Machine::swap_disk);
+        Fault::LostDisk(disk) => {
+            let pool = site.pool();
+            let audit = world.holdings.audit(&site, &pool);
+            world.check(audit);
+            world.copies.loses_disk(&site, &site.machine(at, |machine| machine.disk(disk)));
+            site.machine(at, |machine| machine.swap_disk(disk));
+            world.holdings.record(&site, &pool);
         }
     }
 }
 
-/// Mounts the disk, restores the network and the power, and starts the daemon. Dead bricks stay dead.
+/// Mounts the disks, restores the network and the power, and starts the daemon. Dead bricks stay dead.
 pub fn repair(world: &mut World, at: usize) {
     world.trace(|| format!("{}: repaired", machine::name(at)));
     let mounted = world.site.machine(at, |machine| {

@@ -1,6 +1,6 @@
 //! What a daemon sees of its machine. The programs that it starts are models.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_engine::pool::{Change, Pool};
-use gluster_format::dict::Dict;
-use gluster_format::{program, volfile};
+use gluster_format::dict::{Dict, Value};
+use gluster_format::{program, snapshot, volfile};
 use gluster_node::host::{Channel, Host, Launch, Route};
 use rustix::process::Signal;
 
-use super::machine::{Applied, Machine, Program, Site, address, locate};
+use super::machine::{Applied, Machine, Program, Site, address, disks, locate};
 use super::network::{CONNECT_TIMEOUT, Connection};
 use super::replicas;
 
@@ -67,6 +67,17 @@ impl SimulatedHost {
         self.site.machine(self.at, act)
     }
 
+    fn pass_to_barrier(&self, brick: &str, input: &Dict<'_>) -> io::Result<Vec<u8>> {
+        let request =
+            serde_json::from_slice(input.get(snapshot::KEY).and_then(Value::as_bytes).unwrap_or_default())?;
+        let reply = self.machine(|machine| {
+            let pid = machine.pid_of(brick).expect("the brick listens");
+            machine.barriers.entry(pid).or_default().execute(Path::new(brick), request)
+        });
+        let reply = Value::Binary(serde_json::to_vec(&reply)?.into());
+        Ok(Dict::from_iter([(snapshot::KEY.as_bytes(), reply)]).serialize())
+    }
+
     fn has_brick_at(&self, wanted: u16) -> bool {
         let listens = |program: &Program| matches!(program, Program::Brick { port, .. } if *port == wanted);
         self.machine(|machine| machine.programs.values().any(|(program, _)| listens(program)))
@@ -95,12 +106,20 @@ impl Host for SimulatedHost {
         self.machine(|machine| machine.programs.values().any(|(_, arguments)| names_it(arguments)))
     }
 
-    fn call_healer(&self, socket: &Path, operation: program::Brick, _: &Dict<'_>) -> io::Result<Vec<u8>> {
+    fn call(
+        &self,
+        socket: &Path,
+        operation: program::Brick,
+        name: &str,
+        input: &Dict<'_>,
+    ) -> io::Result<Vec<u8>> {
         if !self.has_listener(socket) {
             return Err(ErrorKind::ConnectionRefused.into());
         }
-        if matches!(operation, program::Brick::XlatorOp) {
-            replicas::heal_from(&self.site, self.at);
+        match operation {
+            program::Brick::XlatorOp => replicas::heal_from(&self.site, self.at),
+            program::Brick::Barrier => return self.pass_to_barrier(name, input),
+            _ => {}
         }
         Ok(Vec::new())
     }
@@ -154,12 +173,18 @@ impl Host for SimulatedHost {
     }
 
     fn mount_points(&self) -> io::Result<Vec<PathBuf>> {
-        Ok(self
-            .machine(|machine| if machine.is_unmounted { Vec::new() } else { vec![machine.mount_point()] }))
+        Ok(self.machine(|it| {
+            disks().filter(|disk| it.is_mounted(*disk)).map(|disk| it.mount_point(disk)).collect()
+        }))
     }
 
-    fn device_of(&self, _: &Path) -> Option<u64> {
-        Some(self.machine(|machine| machine.device))
+    fn device_of(&self, path: &Path) -> Option<u64> {
+        self.machine(|machine| Some(machine.device(machine.split(path)?.0)))
+    }
+
+    /// `glusterd` only probes with this. The bricks' model makes the copies.
+    fn clone_file(&self, _: &File, _: &File) -> io::Result<()> {
+        Ok(())
     }
 
     fn applied(&self, index: u64, change: &Change, pool: &Pool) {

@@ -1,7 +1,7 @@
 //! The simulated servers: their disks, daemons and other processes.
 //!
-//! A server's files are real, in a directory of its own. Its one brick disk is the directory `bricks`, which
-//! fstab names. Unmounting it moves the directory aside, and leaves an empty mount point.
+//! A server's files are real, in a directory of its own. Its disks are the directories `disk1` and `disk2`,
+//! which fstab names. Unmounting one moves the directory aside, and leaves an empty mount point.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,12 +9,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use gluster_api::snapshot::REFLINK_DIRECTORY;
 use gluster_api::{Brick, Volume};
 use gluster_engine::pool::{Change, Pool};
 use gluster_node::Manager;
+use procedures::volume::DISKS;
 use threads::simulation::{Process, Signal};
 use uuid::Uuid;
 
+use super::barrier::Barrier;
 use crate::shared::Shared;
 
 /// The servers are named by addresses from a range for documentation, so that no name is ever looked up.
@@ -53,62 +56,105 @@ pub struct Machine {
     pub last_pid: u32,
     pub is_deaf: bool,
     pub is_mute: bool,
-    pub is_unmounted: bool,
-    /// Counts the changes of the file system at the mount point.
-    pub device: u64,
+    /// By the pid of a brick.
+    pub barriers: BTreeMap<u32, Barrier>,
+    /// How often each disk has been mounted or unmounted. It begins mounted.
+    mount_changes: [u64; DISKS as usize],
+}
+
+pub fn disks() -> impl Iterator<Item = u8> {
+    1..=DISKS
 }
 
 impl Machine {
     pub fn new(root: PathBuf) -> std::io::Result<Self> {
         let machine = Self { root, is_off: true, ..Self::default() };
-        for directory in ["etc", "bricks", "log"] {
+        for directory in ["etc", "log"] {
             fs::create_dir_all(machine.root.join(directory))?;
         }
-        let fstab = format!("/dev/sdb {} xfs nofail 0 0\n", machine.mount_point().display());
+        disks().try_for_each(|disk| fs::create_dir(machine.mount_point(disk)))?;
+        let line = |disk| format!("/dev/sdb{disk} {} xfs nofail 0 0\n", machine.mount_point(disk).display());
+        let fstab: String = disks().map(line).collect();
         fs::write(machine.root.join("etc/fstab"), fstab)?;
         rustix::fs::setxattr(&machine.root, "trusted.probe", b"", rustix::fs::XattrFlags::empty())?;
         Ok(machine)
     }
 
-    pub fn mount_point(&self) -> PathBuf {
-        self.root.join("bricks")
+    pub fn mount_point(&self, disk: u8) -> PathBuf {
+        self.root.join(format!("disk{disk}"))
+    }
+
+    /// The disk that a path lies on, and the path below its mount point.
+    pub fn split<'a>(&self, path: &'a Path) -> Option<(u8, &'a Path)> {
+        disks().find_map(|disk| Some((disk, path.strip_prefix(self.mount_point(disk)).ok()?)))
+    }
+
+    /// Identifies the file system at a disk's mount point.
+    pub fn device(&self, disk: u8) -> u64 {
+        self.mount_changes[usize::from(disk - 1)]
+    }
+
+    pub fn is_mounted(&self, disk: u8) -> bool {
+        self.device(disk).is_multiple_of(2)
     }
 
     /// Where the disk's files are, whether it is mounted or not.
-    pub fn disk(&self) -> PathBuf {
-        if self.is_unmounted { self.root.join("unmounted") } else { self.mount_point() }
-    }
-
-    pub fn unmount(&mut self) {
-        if !self.is_unmounted {
-            self.programs.retain(|_, (program, _)| !matches!(program, Program::Brick { .. }));
-            self.is_unmounted = true;
-            self.device += 1;
-            fs::rename(self.mount_point(), self.disk()).expect("the disk is there");
-            fs::create_dir(self.mount_point()).expect("there is space");
+    pub fn disk(&self, disk: u8) -> PathBuf {
+        if self.is_mounted(disk) {
+            self.mount_point(disk)
+        } else {
+            self.root.join(format!("unmounted{disk}"))
         }
     }
 
-    /// Unmounts the disk, and replaces it with an empty one.
-    pub fn swap_disk(&mut self) {
-        self.unmount();
-        fs::remove_dir_all(self.disk()).expect("the disk is there");
-        fs::create_dir(self.disk()).expect("there is space");
+    /// The bricks that run on a disk.
+    pub fn users_of(&self, disk: u8) -> Vec<u32> {
+        let paths =
+            self.brick_paths().into_iter().filter(|path| Path::new(path).starts_with(self.mount_point(disk)));
+        paths.filter_map(|path| self.pid_of(&path)).collect()
     }
 
-    /// # Errors
-    /// If something was put into the empty mount point.
-    pub fn mount(&mut self) -> Result<(), String> {
-        if self.is_unmounted {
-            let stray = names_in(&self.mount_point());
-            if !stray.is_empty() {
-                return Err(format!("{stray:?} was made on the root disk"));
+    /// Unmounts a disk, and ends its bricks.
+    pub fn unmount(&mut self, disk: u8) {
+        if self.is_mounted(disk) {
+            for pid in self.users_of(disk) {
+                self.programs.remove(&pid);
             }
-            fs::rename(self.disk(), self.mount_point()).expect("the disk is there");
-            self.is_unmounted = false;
-            self.device += 1;
+            self.mount_changes[usize::from(disk - 1)] += 1;
+            fs::rename(self.mount_point(disk), self.disk(disk)).expect("the disk is there");
+            fs::create_dir(self.mount_point(disk)).expect("there is space");
+        }
+    }
+
+    /// Unmounts a disk, and replaces it with an empty one.
+    pub fn swap_disk(&mut self, disk: u8) {
+        self.unmount(disk);
+        fs::remove_dir_all(self.disk(disk)).expect("the disk is there");
+        fs::create_dir(self.disk(disk)).expect("there is space");
+    }
+
+    /// Mounts all disks.
+    ///
+    /// # Errors
+    /// If something was put into an empty mount point.
+    pub fn mount(&mut self) -> Result<(), String> {
+        for disk in disks() {
+            if !self.is_mounted(disk) {
+                if fs::rename(self.disk(disk), self.mount_point(disk)).is_err() {
+                    return Err(format!(
+                        "{:?} was made on the root disk",
+                        directories_on(&self.mount_point(disk))
+                    ));
+                }
+                self.mount_changes[usize::from(disk - 1)] += 1;
+            }
         }
         Ok(())
+    }
+
+    pub fn pid_of(&self, brick: &str) -> Option<u32> {
+        let is_it = |program: &Program| matches!(program, Program::Brick { path, .. } if path == brick);
+        self.programs.iter().find(|(_, (program, _))| is_it(program)).map(|(pid, _)| *pid)
     }
 
     pub fn brick_paths(&self) -> Vec<String> {
@@ -132,6 +178,12 @@ pub fn names_in(directory: &Path) -> Vec<String> {
     names.retain(|name| !name.starts_with('.'));
     names.sort();
     names
+}
+
+/// The directories on a disk that are or could be bricks, including the copies of snapshots.
+pub fn directories_on(disk: &Path) -> Vec<PathBuf> {
+    let below = |directory: PathBuf| names_in(&directory).into_iter().map(move |name| directory.join(name));
+    below(disk.to_owned()).chain(below(disk.join(REFLINK_DIRECTORY))).collect()
 }
 
 /// A change as one server has applied it.
@@ -179,9 +231,21 @@ impl Site {
             && self.machine(locate(&brick.host), |machine| !machine.is_deaf && !machine.is_mute)
     }
 
+    /// Whether a snapshot makes the brick's writers wait.
+    pub fn is_held(&self, brick: &Brick) -> bool {
+        self.machine(locate(&brick.host), |machine| {
+            machine
+                .pid_of(&brick.path)
+                .and_then(|pid| machine.barriers.get(&pid))
+                .is_some_and(Barrier::is_holding)
+        })
+    }
+
     /// The brick's directory on its disk, even if that is not mounted.
     pub fn directory_of(&self, brick: &Brick) -> PathBuf {
-        let name = Path::new(&brick.path).file_name().expect("a brick has a name");
-        self.machine(locate(&brick.host), |machine| machine.disk().join(name))
+        self.machine(locate(&brick.host), |machine| {
+            let (disk, below) = machine.split(Path::new(&brick.path)).expect("a brick is on a disk");
+            machine.disk(disk).join(below)
+        })
     }
 }

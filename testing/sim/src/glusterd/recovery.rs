@@ -1,14 +1,15 @@
 //! Ends all faults, repairs what the manual leaves to the administrator, and checks that the pool is then whole.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use gluster_api::snapshot::{SnapshotCommand, SnapshotSetting};
 use gluster_api::{Brick, Request, Volume, VolumeState};
 
 use super::copies::Copies;
 use super::faults::{self, Fault};
-use super::machine::{self, locate, names_in};
+use super::holdings::holders;
+use super::machine::{self, directories_on, locate};
 use super::replicas;
 use super::world::World;
 use crate::world::S;
@@ -18,6 +19,9 @@ const DECISION_NS: u64 = 8 * S;
 
 /// Long enough for the steps of a failed command to expire.
 const CLEANUP_NS: u64 = 240 * S;
+
+/// How long a server may refuse its own commands after a probe that has not completed.
+const INVITATION_NS: u64 = 60 * S;
 
 /// Returns false if the run cannot go on, because a check has failed or a set has lost all its disks.
 pub fn restore(world: &mut World) -> bool {
@@ -43,6 +47,7 @@ pub fn restore(world: &mut World) -> bool {
     for at in world.members() {
         replicas::heal_from(&world.site, at);
     }
+    world.check(world.holdings.audit(&world.site, &world.site.pool()));
     world.copies = Copies::default();
     world.needs_repair = false;
     world.fault.is_none()
@@ -68,14 +73,28 @@ fn restore_membership(world: &mut World) {
     let members = world.members();
     for at in 1..world.site.machines.len() {
         if !members.contains(&at) {
+            if has_own_pool(world, at) {
+                require_own_command(world, at);
+            }
             faults::inflict(world, Fault::PowerCut, at);
-            world.site.machine(at, |machine| {
-                fs::remove_dir_all(machine.root.join("glusterd")).expect("the daemon has run");
-                machine.swap_disk();
-            });
+            let directory = world.site.machine(at, |machine| machine.root.join("glusterd"));
+            fs::remove_dir_all(directory).expect("the daemon has run");
+            machine::disks().for_each(|disk| faults::inflict(world, Fault::LostDisk(disk), at));
             faults::repair(world, at);
         } else if has_own_pool(world, at) {
             world.attempt(0, Request::Probe { host: machine::name(at) });
+        }
+    }
+}
+
+/// Checks that a server outside the pool takes commands, even if a probe has left it waiting.
+fn require_own_command(world: &mut World, at: usize) {
+    let setting = SnapshotSetting::Limits { hard: Some(9), soft_percent: None };
+    let request = Request::Snapshot(SnapshotCommand::Configure(setting));
+    if !world.attempt(at, request.clone()) {
+        world.run_for(INVITATION_NS);
+        if !world.attempt(at, request) {
+            world.check(Err(format!("{} is in no pool, and refuses its own commands", machine::name(at))));
         }
     }
 }
@@ -99,7 +118,11 @@ fn has_volume_id(volume: &Volume, brick: &Brick) -> bool {
 fn has_lost_a_set(world: &World) -> bool {
     let is_lost = |volume: &Volume| {
         volume.is_redundant()
-            && volume.sets().any(|set| set.iter().all(|brick| !replicas::is_filled(brick)))
+            && volume.sets().any(|set| {
+                replicas::data_bricks(volume, set)
+                    .iter()
+                    .all(|brick| !replicas::is_filled(&world.site, brick))
+            })
             && volume.state != VolumeState::Created
     };
     world.site.pool().volumes.iter().any(is_lost)
@@ -111,7 +134,13 @@ fn restart_bricks(world: &mut World) {
         for brick in &volume.bricks {
             fs::create_dir_all(&brick.path).expect("the disk is mounted");
         }
-        world.require(0, Request::Start { volume: volume.name.clone(), force: true });
+        let start = Request::Start { volume: volume.name.clone(), force: true };
+        if !world.attempt(0, start.clone()) {
+            world.require(
+                0,
+                if volume.is_redundant() { start } else { Request::AcceptingLoss(Box::new(start)) },
+            );
+        }
     }
 }
 
@@ -132,19 +161,23 @@ fn processes_match(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// Every brick has its volume's id, and no failed command has left a directory.
+/// Every brick has its volume's id, and no failed command or deleted snapshot has left a directory.
 fn disks_match(world: &World) -> Result<(), String> {
     for volume in &world.site.pool().volumes {
-        if let Some(brick) = volume.bricks.iter().find(|brick| !has_volume_id(volume, brick)) {
+        // A copy gets the id when it starts.
+        let is_due = |brick: &&Brick| volume.state == VolumeState::Started || !brick.is_copy();
+        if let Some(brick) = volume.bricks.iter().filter(is_due).find(|brick| !has_volume_id(volume, brick)) {
             return Err(format!("{brick} lacks the id of volume {}", volume.name));
         }
     }
+    let pool = world.site.pool();
+    let is_named =
+        |path: &Path| holders(&pool).flat_map(|it| &it.bricks).any(|it| path == Path::new(&it.path));
     for at in world.members() {
-        let point = world.site.machine(at, |machine| machine.mount_point());
-        let brick = |name: String| format!("{}:{}", machine::name(at), point.join(name).display());
-        let found: BTreeSet<String> = names_in(&point).into_iter().map(brick).collect();
-        if let Some(stray) = found.difference(&world.known_bricks).next() {
-            return Err(format!("a failed command has left {stray}"));
+        let points = machine::disks().map(|disk| world.site.machine(at, |machine| machine.mount_point(disk)));
+        let mut found = points.flat_map(|point| directories_on(&point));
+        if let Some(stray) = found.find(|path| !world.known_bricks.contains(path) && !is_named(path)) {
+            return Err(format!("a failed command or a deleted snapshot has left {}", stray.display()));
         }
     }
     Ok(())

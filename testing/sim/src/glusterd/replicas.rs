@@ -1,16 +1,17 @@
 //! Models of what clients, self-heal and rebalance do to the bricks' directories, which the daemon then inspects.
 //!
-//! Files are empty, and are never changed or deleted. All blame is in the changelogs of the bricks' roots.
+//! Files are empty, and are never changed or deleted. All blame is in the changelogs of the bricks' roots. An
+//! arbiter has each name with a prefix, so that it never counts as a copy.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use gluster_api::rebalance::{NodeState, TaskStatus};
 use gluster_api::{Brick, Volume};
 use gluster_format::ROOT;
-use gluster_format::brick::{VOLUME_ID, handle};
+use gluster_format::brick::{GFID, VOLUME_ID, handle};
 use rustix::fs::XattrFlags;
 use uuid::Uuid;
 
@@ -19,13 +20,31 @@ use super::machine::{Program, Site, locate, names_in};
 /// A changelog whose entry counter is set.
 const PENDING: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 
+const ARBITER_PREFIX: char = '~';
+
+/// The files of which a directory has a copy.
+pub fn files_in(directory: &Path) -> impl Iterator<Item = String> + use<> {
+    names_in(directory).into_iter().filter(|name| !name.starts_with(ARBITER_PREFIX))
+}
+
+/// The files of which one of these bricks has a copy on its disk, mounted or not.
+pub fn files_of<'a>(site: &Site, bricks: impl IntoIterator<Item = &'a Brick>) -> BTreeSet<String> {
+    bricks.into_iter().flat_map(|brick| files_in(&site.directory_of(brick))).collect()
+}
+
+/// The bricks of a set without its arbiter.
+pub fn data_bricks<'a>(volume: &Volume, set: &'a [Brick]) -> &'a [Brick] {
+    &set[..set.len() - usize::from(volume.geometry.has_arbiter())]
+}
+
 pub fn volume_id(directory: &Path) -> Option<Uuid> {
     let mut bytes = [0; 16];
     rustix::fs::getxattr(directory, VOLUME_ID, &mut bytes).ok().map(|_| Uuid::from_bytes(bytes))
 }
 
-/// Creates the root's handle, by which a directory is known to have been served.
+/// Creates the root's gfid and handle, by which a directory is known to have been served.
 pub fn initialize(directory: &Path) -> io::Result<()> {
+    rustix::fs::setxattr(directory, GFID, &ROOT, XattrFlags::empty())?;
     let link = directory.join(handle(&ROOT));
     fs::create_dir_all(link.parent().expect("a handle has a directory"))?;
     if link.is_symlink() { Ok(()) } else { std::os::unix::fs::symlink("../../..", link) }
@@ -40,32 +59,54 @@ fn blames(witness: &Brick, accused: &Brick) -> bool {
 }
 
 /// Whether the brick has been served, and does not wait to be filled.
-pub fn is_filled(brick: &Brick) -> bool {
+pub fn is_filled(site: &Site, brick: &Brick) -> bool {
+    let brick = &Brick { path: site.directory_of(brick).display().to_string(), ..brick.clone() };
     Path::new(&brick.path).join(handle(&ROOT)).is_symlink() && !blames(brick, brick)
+}
+
+/// Whether all bricks of a volume serve, and none blames another.
+pub fn is_healed(site: &Site, volume: &Volume) -> bool {
+    let is_clean = |set: &[Brick]| set.iter().all(|witness| set.iter().all(|other| !blames(witness, other)));
+    volume.bricks.iter().all(|brick| site.is_serving(brick)) && volume.sets().all(is_clean)
+}
+
+/// The root's entry in the brick's heal index.
+fn index_entry(brick: &Brick) -> PathBuf {
+    Path::new(&brick.path).join(".glusterfs/indices/xattrop").join(Uuid::from_bytes(ROOT).to_string())
 }
 
 fn blame(witness: &Brick, accused: &Brick) {
     let stored = rustix::fs::setxattr(&witness.path, changelog_key(accused), &PENDING, XattrFlags::empty());
     stored.expect("a running brick has a directory");
+    let entry = index_entry(witness);
+    let indexed =
+        fs::create_dir_all(entry.parent().expect("it has a directory")).and_then(|()| fs::write(entry, ""));
+    indexed.expect("a running brick has a directory");
 }
 
-fn create(brick: &Brick, name: &str) {
+fn create(data: &[Brick], brick: &Brick, name: &str) {
+    let name = if data.contains(brick) { name.to_owned() } else { format!("{ARBITER_PREFIX}{name}") };
     fs::write(Path::new(&brick.path).join(name), "").expect("a running brick has a directory");
 }
 
-/// The bricks of a set that clients can use, if they have quorum and one of them is not blamed.
-fn quorum_of<'a>(site: &Site, set: &'a [Brick]) -> Option<Vec<&'a Brick>> {
-    let serving: Vec<&Brick> = set.iter().filter(|brick| site.is_serving(brick)).collect();
-    let has_source = serving.iter().any(|brick| !serving.iter().any(|witness| blames(witness, brick)));
-    let is_quorate = set.len() <= 2 || 2 * serving.len() > set.len();
-    (is_quorate && has_source).then_some(serving)
+/// The bricks of a set that clients and self-heal can change now.
+fn serving_of<'a>(site: &Site, set: &'a [Brick]) -> Vec<&'a Brick> {
+    let is_held = set.iter().any(|brick| site.is_held(brick));
+    set.iter().filter(|brick| !is_held && site.is_serving(brick)).collect()
 }
 
-/// Creates a file as a client would. Returns whether that was possible.
-pub fn write(site: &Site, set: &[Brick], name: &str) -> bool {
-    let Some(serving) = quorum_of(site, set) else { return false };
+/// Creates a file as a client would, if the serving bricks have quorum and one with data is not blamed. Returns
+/// whether that was possible.
+pub fn write(site: &Site, volume: &Volume, set: &[Brick], name: &str) -> bool {
+    let (serving, data) = (serving_of(site, set), data_bricks(volume, set));
+    let is_source =
+        |brick: &Brick| serving.contains(&brick) && !serving.iter().any(|witness| blames(witness, brick));
+    let is_quorate = set.len() <= 2 || 2 * serving.len() > set.len();
+    if !is_quorate || !data.iter().any(is_source) {
+        return false;
+    }
     for brick in &serving {
-        create(brick, name);
+        create(data, brick, name);
         for absent in set.iter().filter(|other| !serving.contains(other)) {
             blame(brick, absent);
         }
@@ -74,18 +115,23 @@ pub fn write(site: &Site, set: &[Brick], name: &str) -> bool {
 }
 
 /// Merges the directories of the serving bricks, if one of them is blamed.
-fn heal(site: &Site, set: &[Brick]) {
-    let serving: Vec<&Brick> = set.iter().filter(|brick| site.is_serving(brick)).collect();
+fn heal(site: &Site, volume: &Volume, set: &[Brick]) {
+    let (serving, data) = (serving_of(site, set), data_bricks(volume, set));
     let is_blamed = |brick: &Brick| serving.iter().any(|witness| blames(witness, brick));
-    let has_filled = serving.iter().any(|brick| !blames(brick, brick));
-    if !has_filled || serving.len() < 2 || !serving.iter().any(|brick| is_blamed(brick)) {
+    let has_filled = serving.iter().any(|brick| data.contains(brick) && !blames(brick, brick));
+    // An arbiter cannot supply what the other data brick lacks.
+    let lacks_source = volume.geometry.has_arbiter()
+        && data.iter().all(|brick| !serving.contains(&brick) || is_blamed(brick))
+        && serving.len() < set.len();
+    if !has_filled || lacks_source || serving.len() < 2 || !serving.iter().any(|brick| is_blamed(brick)) {
         return;
     }
-    let names: BTreeSet<String> = serving.iter().flat_map(|brick| names_in(Path::new(&brick.path))).collect();
+    let names = files_of(site, serving.iter().copied());
     let stale: Vec<&Brick> =
         set.iter().filter(|brick| !serving.contains(brick) && is_blamed(brick)).collect();
     for brick in &serving {
-        names.iter().for_each(|name| create(brick, name));
+        names.iter().for_each(|name| create(data, brick, name));
+        let _ = fs::remove_file(index_entry(brick));
         stale.iter().for_each(|absent| blame(brick, absent));
         for healed in &serving {
             let _ = rustix::fs::removexattr(&brick.path, changelog_key(healed));
@@ -97,7 +143,7 @@ fn heal(site: &Site, set: &[Brick]) {
 pub fn heal_from(site: &Site, at: usize) {
     for volume in &site.pool().volumes {
         for set in volume.sets().filter(|set| set.iter().any(|brick| locate(&brick.host) == at)) {
-            heal(site, set);
+            heal(site, volume, set);
         }
     }
 }
@@ -115,12 +161,12 @@ pub fn record_empty(site: &Site, volume: &str, name: &str) -> bool {
 /// Moves all files off the decommissioned bricks. Returns false if it must wait for a brick.
 fn migrate(site: &Site, volume: &Volume) -> bool {
     let Some(target) = volume.sets().find(|set| !volume.is_decommissioned(&set[0])) else { return false };
-    if !volume.bricks.iter().all(|brick| site.is_serving(brick)) {
+    if !volume.bricks.iter().all(|brick| site.is_serving(brick) && !site.is_held(brick)) {
         return false;
     }
     for brick in volume.bricks.iter().filter(|brick| volume.is_decommissioned(brick)) {
         for name in names_in(Path::new(&brick.path)) {
-            if !write(site, target, &name) {
+            if !name.starts_with(ARBITER_PREFIX) && !write(site, volume, target, &name) {
                 return false;
             }
             fs::remove_file(Path::new(&brick.path).join(name)).expect("the file was listed");

@@ -3,11 +3,12 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use gluster_api::{Request, Response, VolumeState};
-use gluster_engine::pool::Pool;
+use gluster_engine::pool::{Change, Pool, SnapshotChange};
 use gluster_node::{Manager, Settings};
 use tempfile::TempDir;
 use threads::simulation::{Scheduler, Timing, now_ns, spawn_in};
@@ -16,6 +17,7 @@ use tracing::subscriber::DefaultGuard;
 use super::answers::{Answers, Claim};
 use super::copies::{self, Copies};
 use super::faults::{self, Fault};
+use super::holdings::Holdings;
 use super::host::SimulatedHost;
 use super::machine::{self, Applied, Machine, Site};
 use super::{Defect, replicas};
@@ -26,7 +28,7 @@ use crate::shared::Shared;
 use crate::world::{MS, S, US};
 
 /// No command may take longer, whatever fails.
-const COMMAND_NS_MAX: u64 = 600 * S;
+pub const COMMAND_NS_MAX: u64 = 600 * S;
 
 pub enum Event {
     Fault(Fault, usize),
@@ -49,20 +51,24 @@ pub struct World {
     pub rng: Rng,
     pub answers: Answers,
     pub copies: Copies,
-    /// Every directory that has been a brick, as `HOST:PATH`.
-    pub known_bricks: BTreeSet<String>,
+    pub holdings: Holdings,
+    /// Every directory that has been a brick of a volume, or of a snapshot that was restored.
+    pub known_bricks: BTreeSet<PathBuf>,
+    /// How many names of bricks and snapshots have been used.
+    pub name_count: usize,
     /// Something has stopped a brick that no daemon is meant to start by itself.
     pub needs_repair: bool,
     /// The first failed check.
     pub fault: Option<String>,
     pub events: u64,
     pub trace_hash: u64,
-    /// Numbers the files, bricks and option values.
+    /// Numbers the files and option values.
     serial: u32,
     /// The configuration after each change, by its index in the log.
     history: BTreeMap<u64, Arc<Pool>>,
     running: Vec<Running>,
     last_claim: Claim,
+    last_response: Option<Response>,
     queue: Queue<Event>,
     defect: Option<Defect>,
     log: Option<DefaultGuard>,
@@ -72,12 +78,12 @@ pub struct World {
 }
 
 impl World {
-    /// All machines are off.
-    pub fn new(seed: u64, is_tracing: bool, defect: Option<Defect>) -> io::Result<Self> {
+    /// Has one of `sizes` as its number of machines, which are all off.
+    pub fn new(seed: u64, sizes: &[u64], is_tracing: bool, defect: Option<Defect>) -> io::Result<Self> {
         let mut rng = Rng::new(seed, 60);
         let directory = tempfile::Builder::new().prefix("lockstep-sim-").tempdir_in("/dev/shm")?;
         let machine = |at: u64| Machine::new(directory.path().join(at.to_string())).map(Shared::new);
-        let machines = (0..rng.pick(&[3, 3, 4, 4, 5])).map(machine).collect::<io::Result<_>>()?;
+        let machines = (0..rng.pick(sizes)).map(machine).collect::<io::Result<_>>()?;
         let timing = Timing {
             preemptions_permille: rng.pick(&[10, 50, 200]),
             switch_ns: rng.pick(&[5 * US, 50 * US, 300 * US]),
@@ -97,6 +103,8 @@ impl World {
             rng,
             answers: Answers::default(),
             copies: Copies::default(),
+            holdings: Holdings::default(),
+            name_count: 0,
             known_bricks: BTreeSet::new(),
             needs_repair: false,
             fault: None,
@@ -106,6 +114,7 @@ impl World {
             history: BTreeMap::new(),
             running: Vec::new(),
             last_claim: Claim::Unknown,
+            last_response: None,
             queue: Queue::default(),
             defect,
             log: is_tracing.then(log::start),
@@ -185,7 +194,7 @@ impl World {
         let daemon = self.site.machine(at, |machine| machine.process.zip(machine.manager.clone()));
         self.trace(|| format!("{}: $ {request:?}", machine::name(at)));
         let Some((process, manager)) = daemon else {
-            self.last_claim = Claim::NoEffect;
+            (self.last_claim, self.last_response) = (Claim::NoEffect, None);
             return;
         };
         if self.running.is_empty() && !self.answers.has_doubt() {
@@ -214,6 +223,13 @@ impl World {
         self.issue(at, request);
         self.await_answers();
         self.last_claim == Claim::Done
+    }
+
+    /// Runs a query once all other commands have ended.
+    pub fn ask(&mut self, at: usize, request: Request) -> Option<Response> {
+        self.await_answers();
+        self.attempt(at, request);
+        self.last_response.take()
     }
 
     /// Runs a command that must succeed.
@@ -269,6 +285,8 @@ impl World {
             Event::Fault(fault, at) => faults::inflict(self, fault, at),
             Event::Repair(at) => faults::repair(self, at),
             Event::Background => {
+                let emptied = self.copies.check_emptied(&self.site);
+                self.check(emptied);
                 let at = self.rng.below(self.site.machines.len() as u64) as usize;
                 if self.site.machine(at, |machine| machine.has_healer()) && self.rng.chance(10) {
                     replicas::heal_from(&self.site, at);
@@ -288,7 +306,7 @@ impl World {
         for volume in self.site.pool().volumes.iter().filter(|volume| volume.state == VolumeState::Started) {
             for set in volume.sets().filter(|set| is_layout_stale || !volume.is_decommissioned(&set[0])) {
                 let name = format!("{}-{}", copies::prefix(volume), self.next_serial());
-                replicas::write(&self.site, set, &name);
+                replicas::write(&self.site, volume, set, &name);
             }
         }
     }
@@ -310,8 +328,15 @@ impl World {
         let before = self.site.pool();
         let result = self.answers.applied(&change, &before);
         self.check(result.and_then(|()| self.copies.applied(&self.site, &change, &before)));
+        let result = self.holdings.applied(&self.site, &change, (&before, &pool), self.copies.destroyed());
+        self.check(result);
+        let restored = match &change {
+            Change::Snapshot(SnapshotChange::Exchange(it)) => before.snapshot(&it.name).ok(),
+            _ => None,
+        };
+        let volumes = pool.volumes.iter().chain(restored.map(|snapshot| &snapshot.volume));
         self.known_bricks
-            .extend(pool.volumes.iter().flat_map(|volume| &volume.bricks).map(ToString::to_string));
+            .extend(volumes.flat_map(|volume| &volume.bricks).map(|brick| brick.path.clone().into()));
         let pool = Arc::new(pool);
         self.history.insert(index, Arc::clone(&pool));
         self.site.latest.with(|latest| *latest = pool);
@@ -324,8 +349,10 @@ impl World {
             Claim::Unknown if self.defect == Some(Defect::DoubtIsRefusal) => Claim::NoEffect,
             claim => claim,
         };
+        self.last_response = response;
         let result = self.answers.answered(request, self.last_claim, &self.site.pool());
-        self.check(result);
+        let emptied = self.copies.check_emptied(&self.site);
+        self.check(result.and(emptied));
         let request = if let Request::AcceptingLoss(request) = request { request } else { request };
         if let Request::ResetBrick { volume, brick } = request {
             self.needs_repair |= self.last_claim != Claim::NoEffect;

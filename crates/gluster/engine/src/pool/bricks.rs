@@ -44,7 +44,13 @@ impl Pool {
         })
     }
 
-    pub(super) fn replace_brick(&mut self, name: &str, old: &str, new: &NewBrick) -> Result<(), Refusal> {
+    pub(super) fn replace_brick(
+        &mut self,
+        name: &str,
+        old: &str,
+        new: &NewBrick,
+        keeps_logical_volume: bool,
+    ) -> Result<(), Refusal> {
         let Some(volume) = self.volumes.iter().find(|volume| volume.name == name) else {
             return Refusal::new(format!("volume: {name} does not exist"));
         };
@@ -66,7 +72,8 @@ impl Pool {
         }
         self.change_volume(name, |volume| {
             let id = volume.bricks[index].id.clone();
-            volume.bricks[index] = Brick { id, ..new.numbered(name, index) };
+            let logical_volume = volume.bricks[index].logical_volume.take().filter(|_| keeps_logical_volume);
+            volume.bricks[index] = Brick { id, logical_volume, ..new.numbered(name, index) };
             if let Some(task) = volume.task.as_mut().filter(|task| !task.is_removal()) {
                 task.reset = Some(if new.to_string() == old {
                     TaskReset::ResetBrick

@@ -90,6 +90,9 @@ pub enum Change {
         /// The brick to replace, as HOST:PATH.
         old: String,
         new: NewBrick,
+        /// The brick is reset, and stays on the logical volume that `glusterd` mounts for it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        keeps_logical_volume: bool,
     },
     /// Records a new rebalance task for the volume (`volume rebalance … start`).
     StartRebalance {
@@ -220,7 +223,9 @@ impl Pool {
             }
             Change::Geo(change) => self.change_sessions(change),
             Change::Snapshot(change) => self.change_snapshots(change),
-            Change::ReplaceBrick { volume, old, new } => self.replace_brick(volume, old, new),
+            Change::ReplaceBrick { volume, old, new, keeps_logical_volume } => {
+                self.replace_brick(volume, old, new, *keeps_logical_volume)
+            }
         }
     }
 

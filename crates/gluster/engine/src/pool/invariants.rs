@@ -124,6 +124,7 @@ mod tests {
                 volume,
                 old: leaving.first().cloned().unwrap_or_default(),
                 new: new_brick(rng),
+                keeps_logical_volume: force,
             },
             15 => Change::StartRebalance { volume, id, mode: RebalanceMode::Force },
             16 => Change::Quota {

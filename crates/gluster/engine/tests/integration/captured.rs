@@ -195,6 +195,7 @@ fn add_brick_and_replace_brick_keep_brick_ids() {
         volume: "webData".into(),
         old: "gluster-01-servers:/exports/glusterlv00".into(),
         new: bricks(3..4, "/new").remove(0),
+        keeps_logical_volume: false,
     };
     let rebalance =
         Change::StartRebalance { volume: "webData".into(), id: Uuid::max(), mode: RebalanceMode::Migrate };

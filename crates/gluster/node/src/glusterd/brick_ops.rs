@@ -48,7 +48,7 @@ pub fn heal(
     input.push(&b"volname"[..], Value::text(&volume.name));
     input.push(&b"count"[..], Value::Int(sets.len() as i64));
     input.push(&b"xl-op"[..], Value::Int(op as i64));
-    host.call_healer(socket, Brick::XlatorOp, &input)
+    host.call(socket, Brick::XlatorOp, "", &input)
 }
 
 /// Lists the clients of the brick whose process listens at `socket`.
@@ -114,7 +114,7 @@ pub fn detach(socket: &Path, brick: &str) -> io::Result<bool> {
 /// If the daemon does not reply, or rejects the request.
 pub fn assign_volumes(host: &dyn Host, socket: &Path, volumes: &BTreeMap<String, bool>) -> io::Result<()> {
     let pairs = volumes.iter().map(|(name, is_healed)| (name.as_bytes(), Value::Int(i64::from(*is_healed))));
-    host.call_healer(socket, Brick::SvcAttach, &Dict::from_iter(pairs)).map(drop)
+    host.call(socket, Brick::SvcAttach, "", &Dict::from_iter(pairs)).map(drop)
 }
 
 /// Makes the Lockstep brick at `socket` clear the `locks` of an inode. Returns its summary.
@@ -145,10 +145,15 @@ pub fn scrub(socket: &Path, brick: &str, starts: bool, names_max: u32) -> io::Re
 ///
 /// # Errors
 /// If the brick does not reply, or rejects the request.
-pub fn snapshot(socket: &Path, brick: &str, request: &BrickRequest) -> io::Result<BrickReply> {
+pub fn snapshot(
+    host: &dyn Host,
+    socket: &Path,
+    brick: &str,
+    request: &BrickRequest,
+) -> io::Result<BrickReply> {
     let input =
         Dict::from_iter([(snapshot::KEY.as_bytes(), Value::Binary(serde_json::to_vec(request)?.into()))]);
-    let output = call(socket, Brick::Barrier, brick, &input)?;
+    let output = host.call(socket, Brick::Barrier, brick, &input)?;
     let output = Dict::deserialize(&output).map_err(protocol_error)?;
     Ok(serde_json::from_slice(output.get(snapshot::KEY).and_then(Value::as_bytes).unwrap_or_default())?)
 }

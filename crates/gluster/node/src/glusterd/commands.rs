@@ -15,6 +15,7 @@ use super::healing::Healing;
 use super::identity::IdentityReset;
 use super::local_server::LocalServer;
 use super::maintenance::Maintenance;
+use super::membership::Membership;
 use super::option_changes::OptionChanges;
 use super::peer_admin::PeerAdmin;
 use super::proposer::Proposer;
@@ -44,6 +45,7 @@ pub struct Commands {
     pub(super) brick_changes: BrickChanges,
     pub(super) rebalancing: Rebalancing,
     pub(super) quota_admin: QuotaAdmin,
+    pub(super) membership: Arc<Membership>,
     pub(super) peer_admin: Arc<PeerAdmin>,
     pub(super) adoption: Adoption,
     pub(super) identity: Arc<IdentityReset>,
@@ -80,6 +82,9 @@ impl Commands {
     }
 
     fn execute(&self, request: Request, loss: DataLoss) -> Result<Response, Refusal> {
+        if !request.is_query() {
+            self.membership.end_stale_invitation()?;
+        }
         let pool = self.local.pool();
         server_quorum::check(&self.local, &pool, &request)?;
         self.rebalancing.check_undisturbed(&pool, &request)?;
@@ -166,7 +171,7 @@ impl Commands {
                     force,
                 )?;
             }
-            Request::Start { volume, force } => self.volumes.start(&pool, volume, force)?,
+            Request::Start { volume, force } => self.volumes.start(&pool, volume, force, loss)?,
             Request::Stop { volume, force } => self.volumes.stop(&pool, volume, force)?,
             Request::Delete { volume } => self.volumes.delete(&pool, volume)?,
             Request::Set { volume, options } => return self.options.set(&pool, volume, options),

@@ -50,9 +50,7 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     let id = manager.id();
     let Manager { jobs, consensus } = manager;
     spawn("scrubbing", move || jobs.scrubbing.supervise())?;
-    let scheduler = Arc::clone(&jobs.snapshots);
-    spawn("snapshot-schedule", move || scheduler.follow_schedules())?;
-    spawn("snapshot-removal", move || jobs.snapshots.remove_unused_bricks())?;
+    spawn("snapshot-schedule", move || jobs.snapshots.follow_schedules())?;
     spawn("snapshot-watch", move || jobs.snapshot_watch.run())?;
     spawn("geo-sessions", move || jobs.geo.supervise())?;
     spawn("geo-relays", move || jobs.relays.serve())?;

@@ -3,6 +3,7 @@
 
 mod system;
 
+use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -40,8 +41,15 @@ pub trait Host: Send + Sync {
     /// Whether a process listens on a Unix socket.
     fn has_listener(&self, socket: &Path) -> bool;
 
-    /// Sends a management request to the self-heal daemon at `socket`, and returns the dictionary in its reply.
-    fn call_healer(&self, socket: &Path, operation: program::Brick, input: &Dict<'_>) -> io::Result<Vec<u8>>;
+    /// Sends a management request to the self-heal daemon or the brick `name` at `socket`, and returns the dictionary
+    /// in its reply.
+    fn call(
+        &self,
+        socket: &Path,
+        operation: program::Brick,
+        name: &str,
+        input: &Dict<'_>,
+    ) -> io::Result<Vec<u8>>;
 
     /// Starts a process, and returns its pid once it is ready. Fails if it exits, or with `TimedOut` if it is too slow.
     fn start(&self, launch: Launch<'_>) -> io::Result<u32>;
@@ -66,6 +74,9 @@ pub trait Host: Send + Sync {
 
     /// Identifies the file system that holds `path`, or would hold it.
     fn device_of(&self, path: &Path) -> Option<u64>;
+
+    /// Makes `copy` share the extents of `source`.
+    fn clone_file(&self, source: &File, copy: &File) -> io::Result<()>;
 
     /// Learns that the log's entry `index` has made `change`, which results in `pool`. It must not block.
     fn applied(&self, _index: u64, _change: &Change, _pool: &Pool) {}

@@ -370,7 +370,13 @@ impl LocalJobs {
         let safety =
             ReplicaSafety::new(local.clone(), self.inspector.clone(), servers.clone(), healing.clone());
         let maintenance = Maintenance::new(servers.clone());
-        let volumes = VolumeAdmin::new(local.clone(), servers.clone(), proposer.clone(), queries.clone());
+        let volumes = VolumeAdmin::new(
+            local.clone(),
+            servers.clone(),
+            proposer.clone(),
+            queries.clone(),
+            safety.clone(),
+        );
         let options = OptionChanges::new(
             local.clone(),
             self.consensus.clone(),
@@ -425,6 +431,7 @@ impl LocalJobs {
             brick_changes,
             rebalancing,
             quota_admin,
+            membership: self.membership.clone(),
             peer_admin,
             adoption,
             identity,

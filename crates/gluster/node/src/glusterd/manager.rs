@@ -21,7 +21,7 @@ use super::peers::Secret;
 use super::settings::Settings;
 use super::{raft_log_path, secret_path, takeover};
 
-/// A running `glusterd`, without the threads for snapshots, geo-replication and scrubbing.
+/// A running `glusterd`, without the threads for the schedules and health of snapshots, geo-replication and scrubbing.
 pub struct Manager {
     pub(super) jobs: Jobs,
     pub(super) consensus: Arc<Consensus>,
@@ -63,6 +63,7 @@ impl Manager {
         spawn("protocol", &jobs.protocol, |job| job.follow_upgrades())?;
         spawn("provisional", &jobs.provisional, |job| job.supervise())?;
         spawn("server-quorum", &jobs.bricks, |job| job.enforce_server_quorum())?;
+        spawn("snapshot-removal", &jobs.snapshots, |job| job.remove_unused_bricks())?;
         spawn("rejoining", &jobs.membership, |job| job.rejoin_if_lost())?;
         Ok(Self { jobs, consensus })
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use gluster_api::Refusal;
 use gluster_engine::pool::Pool;
+use threads::{Instant, Mutex};
 
 use super::consensus::{Consensus, LogCopy, RaftStorage};
 use super::local_server::LocalServer;
@@ -21,12 +22,17 @@ use super::{holding, parallel, raft_log_path, resolve};
 /// The interval at which a server that has lost its state asks its peers to take it back into the pool.
 const RETRY: Duration = Duration::from_secs(3);
 
+/// How long a server that has accepted an invitation refuses its own commands while it waits for the pool's log.
+const INVITATION_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Decides which pool this server belongs to. It alone changes the pool's secret while the daemon runs.
 pub struct Membership {
     local: Arc<LocalServer>,
     consensus: Arc<Consensus>,
     secret: Arc<PoolSecret>,
     client: Arc<PeerClient>,
+    /// When this server last gave up an empty pool of its own for an invitation.
+    invited_at: Mutex<Option<Instant>>,
 }
 
 impl Membership {
@@ -36,7 +42,7 @@ impl Membership {
         secret: Arc<PoolSecret>,
         client: Arc<PeerClient>,
     ) -> Self {
-        Self { local, consensus, secret, client }
+        Self { local, consensus, secret, client, invited_at: Mutex::default() }
     }
 
     /// Handles an invitation to join a pool. This server accepts if it has no pool, if it is being taken over
@@ -83,6 +89,7 @@ impl Membership {
             tracing::info!("joining the pool of {}", invitation.from);
             let storage =
                 RaftStorage::non_voter(&raft_log_path(&self.local.settings), self.local.id, (*pool).clone());
+            *self.invited_at.lock() = is_free.then(Instant::now);
             self.change_pool(invitation.secret.clone(), storage);
         }
         let name = inviter.map(|inviter| inviter.name().to_owned());
@@ -101,12 +108,40 @@ impl Membership {
     /// Resets this server to an empty pool of its own after it was detached.
     pub fn leave(&self) {
         tracing::info!("this server was removed from the pool");
-        let storage = RaftStorage::alone(
-            &raft_log_path(&self.local.settings),
-            self.local.id,
-            self.local.pool().op_version,
-        );
-        self.change_pool(Secret::new(), storage);
+        self.change_pool(Secret::new(), self.log_of_own_pool());
+    }
+
+    fn log_of_own_pool(&self) -> RaftStorage {
+        RaftStorage::alone(&raft_log_path(&self.local.settings), self.local.id, self.local.pool().op_version)
+    }
+
+    /// Returns to a pool of its own if this server has accepted an invitation, and the inviter's log has not followed.
+    /// Only a command of its own calls for that: until then, the inviter can still complete the probe.
+    ///
+    /// # Errors
+    /// If the probe may still be running.
+    pub fn end_stale_invitation(&self) -> Result<(), Refusal> {
+        if self.invited_at.lock().is_none() {
+            return Ok(());
+        }
+        let _guard = self.secret.lock_for_invitation();
+        let mut invited_at = self.invited_at.lock();
+        let Some(waited) = invited_at.map(|at| at.elapsed()) else { return Ok(()) };
+        // The Raft thread answers this only after the messages that it has received.
+        let lacks_log = || self.consensus.copy_log().is_none();
+        if waited < INVITATION_TIMEOUT && lacks_log() {
+            return Refusal::new(format!(
+                "Another server has probed this one, and has not sent its pool's configuration yet. Unless it does, this \
+                 server accepts commands again in {} s",
+                (INVITATION_TIMEOUT - waited).as_secs() + 1
+            ));
+        }
+        if self.secret.replace_if(Secret::new(), lacks_log) {
+            tracing::info!("giving up an invitation, because the pool's configuration has not arrived");
+            self.consensus.replace_log(self.log_of_own_pool());
+        }
+        *invited_at = None;
+        Ok(())
     }
 
     /// Rejoins the trusted pool after this server has lost its state. If glusterd's `peers` directory names other

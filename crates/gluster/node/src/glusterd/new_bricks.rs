@@ -185,7 +185,8 @@ mod tests {
         assert_eq!(paths(&two, &volume(2, &["/a", "/b", "/c", "/d"]), &[]), [""; 0], "a set of its own");
         assert_eq!(paths(&two, &two, &[]), [""; 0]);
         let new = NewBrick { server: Uuid::nil(), host: "a".into(), path: "/b".into() };
-        let reset = Change::ReplaceBrick { volume: "v".into(), old: "a:/b".into(), new };
+        let reset =
+            Change::ReplaceBrick { volume: "v".into(), old: "a:/b".into(), new, keeps_logical_volume: false };
         assert_eq!(paths(&two, &two, &[reset]), ["/b"]);
     }
 }

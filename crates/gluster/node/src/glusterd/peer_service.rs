@@ -12,7 +12,7 @@ use super::membership::Membership;
 use super::peer_admin::PeerAdmin;
 use super::peer_client::PeerClient;
 use super::peer_requests::PeerRequests;
-use super::peers::{self, SessionAuth, random};
+use super::peers::{self, Secret, SessionAuth, random};
 use super::pool_secret::PoolSecret;
 
 /// Why glusterd closes a connection on which it received a call of its server-to-server protocol. The message
@@ -52,9 +52,10 @@ pub trait Caller {
     fn identify(&self);
 }
 
-/// What a connection's HELLO has established: the key of its later calls, and the UUID that the caller claims.
+/// What a connection's HELLO has established: the key of its later calls, the secret that this stems from, and the
+/// UUID that the caller claims.
 #[derive(Default)]
-pub struct PeerSession(Option<(SessionAuth, Option<Uuid>)>);
+pub struct PeerSession(Option<(SessionAuth, Secret, Option<Uuid>)>);
 
 /// Authenticates the calls of other servers, and passes each to the job that executes it.
 pub struct PeerService {
@@ -80,10 +81,10 @@ impl PeerService {
     ) -> Result<Option<Vec<Vec<u8>>>, PeerCallError> {
         Ok(Some(match (procedure, parts) {
             (peers::HELLO, [id, nonce]) => {
-                let own = random();
-                let auth = SessionAuth::new(&self.secret.current(), nonce, &own, caller.binding()?);
+                let (own, secret) = (random(), self.secret.current());
+                let auth = SessionAuth::new(&secret, nonce, &own, caller.binding()?);
                 let proof = auth.proof();
-                session.0 = Some((auth, Uuid::from_slice(id).ok()));
+                session.0 = Some((auth, secret, Uuid::from_slice(id).ok()));
                 vec![own.to_vec(), proof]
             }
             (peers::JOIN, _) if caller.is_unprivileged_user() => {
@@ -100,8 +101,9 @@ impl PeerService {
                 vec![serde_json::to_vec(&self.peer_admin.handle_rejoin_request(request, from))?]
             }
             (peers::RAFT | peers::REQUEST, [tag, body]) => {
-                let (auth, claimed_id) = session.0.as_mut().ok_or(PeerCallError::NoHello)?;
-                if !auth.verify_call(procedure, body, tag) {
+                let (auth, secret, claimed_id) = session.0.as_mut().ok_or(PeerCallError::NoHello)?;
+                // A connection can outlast this server's membership in the caller's pool.
+                if !auth.verify_call(procedure, body, tag) || *secret != self.secret.current() {
                     return Err(PeerCallError::WrongSecret);
                 }
                 caller.identify();
@@ -109,7 +111,8 @@ impl PeerService {
                     self.client.record_address(id, address.ip().to_canonical());
                 }
                 let answer = if procedure == peers::RAFT {
-                    self.consensus.receive(body)?;
+                    let received = self.secret.while_current(secret, || self.consensus.receive(body));
+                    received.ok_or(PeerCallError::WrongSecret)??;
                     Vec::new()
                 } else {
                     let request = serde_json::from_slice(body)?;

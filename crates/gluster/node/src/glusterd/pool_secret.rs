@@ -36,10 +36,26 @@ impl PoolSecret {
     /// Replaces the secret that the pool's servers share, in its file and in memory. If the file cannot be
     /// written, logs the error and uses the new secret nevertheless.
     pub fn replace(&self, secret: Secret) {
+        self.replace_if(secret, || true);
+    }
+
+    /// Like [`Self::replace`], if `condition` holds. No [`Self::while_current`] runs in between. Returns whether it has.
+    pub fn replace_if(&self, secret: Secret, condition: impl FnOnce() -> bool) -> bool {
+        let mut current = self.current.lock();
+        if !condition() {
+            return false;
+        }
         if let Err(error) = secret.write(&self.path) {
             tracing::error!("cannot save the pool's secret: {error}");
         }
-        *self.current.lock() = secret;
+        *current = secret;
+        true
+    }
+
+    /// Runs `act`, which must not block, unless `secret` has been replaced.
+    pub fn while_current<T>(&self, secret: &Secret, act: impl FnOnce() -> T) -> Option<T> {
+        let current = self.current.lock();
+        (*current == *secret).then(act)
     }
 
     /// Replaces the secret that the pool's servers share: runs `before_save`, writes the new secret to its

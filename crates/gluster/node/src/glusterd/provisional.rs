@@ -19,8 +19,8 @@ use uuid::Uuid;
 
 use super::brick_supervisor::BrickSupervisor;
 use super::consensus::Consensus;
-use super::expected_mounts;
 use super::local_server::LocalServer;
+use super::{expected_mounts, snapshots};
 use directories::PreparedDirectories;
 
 /// How long after its first provisional step a command may submit its change.
@@ -66,6 +66,11 @@ impl Provisional {
             return Refusal::new("Brick isn't allowed to be created inside glusterd's working directory.");
         }
         expected_mounts::require_disk(&*self.local.host, host, path)?;
+        let pool = self.local.pool();
+        let volume = pool.volumes.iter().find(|volume| volume.id == volume_id);
+        if let Some(brick) = volume.and_then(|volume| self.local.brick(volume, path).ok()) {
+            snapshots::provide_place(brick).map_err(|error| Refusal(format!("{error:#}")))?;
+        }
         self.directories.prepare(path, host, volume_id, force, Instant::now() + LIFETIME)
     }
 

@@ -4,6 +4,7 @@ mod fragments;
 mod inspection;
 mod inspector;
 mod safety;
+mod vacancies;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +49,7 @@ fn refusal(volume: &Volume, what: &str, danger: &Hazard) -> Refusal {
 }
 
 /// The checks that come before a change to a replica set or disperse set.
+#[derive(Clone)]
 pub struct ReplicaSafety {
     local: Arc<LocalServer>,
     inspector: Arc<Inspector>,

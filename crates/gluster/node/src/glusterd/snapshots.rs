@@ -16,9 +16,10 @@ mod surveying;
 mod watch;
 
 pub use admin::SnapshotAdmin;
-pub use copies::make_ready;
+pub use copies::{make_ready, provide_place};
 pub use daemons::{SnapshotDaemons, wants_snapshot_daemon};
 pub use housekeeping::Housekeeping;
+pub use lvm::is_mounted;
 pub use orders::SnapshotOrders;
 pub use participant::{Participant, SnapshotReply, SnapshotRequest};
 pub use serving::{SnapshotServing, read_stored, stored_directories};

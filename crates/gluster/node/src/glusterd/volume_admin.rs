@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use gluster_api::{BrickSpec, Geometry, Refusal, VolumeState, outcome};
-use gluster_engine::pool::{Change, NewVolume, Pool};
+use gluster_api::{Brick, BrickSpec, Geometry, ProcessRole, Refusal, VolumeState, outcome};
+use gluster_engine::pool::{Change, NewBrick, NewVolume, Pool};
 
 use super::local_server::LocalServer;
 use super::peers::PeerRequest;
 use super::proposer::{Checks, Proposer};
 use super::queries::Queries;
+use super::replicas::{DataLoss, ReplicaSafety};
 use super::servers::{Phase, Servers};
 use super::{brick_directories, random, resolve};
 
@@ -18,6 +19,7 @@ pub struct VolumeAdmin {
     servers: Arc<Servers>,
     proposer: Arc<Proposer>,
     queries: Arc<Queries>,
+    safety: ReplicaSafety,
 }
 
 impl VolumeAdmin {
@@ -26,8 +28,9 @@ impl VolumeAdmin {
         servers: Arc<Servers>,
         proposer: Arc<Proposer>,
         queries: Arc<Queries>,
+        safety: ReplicaSafety,
     ) -> Self {
-        Self { local, servers, proposer, queries }
+        Self { local, servers, proposer, queries, safety }
     }
 
     /// `volume create`: marks the bricks' directories and commits the new volume.
@@ -70,17 +73,33 @@ impl VolumeAdmin {
     }
 
     /// `volume start`: succeeds once the bricks of all reachable servers are listening.
-    pub fn start(&self, pool: &Pool, name: String, force: bool) -> Result<(), Refusal> {
+    pub fn start(&self, pool: &Pool, name: String, force: bool, loss: DataLoss) -> Result<(), Refusal> {
         let change = Change::Start { volume: name.clone(), force };
         pool.clone().apply(&change)?;
-        if !force {
-            let volume = pool.volume(&name)?;
+        let volume = pool.volume(&name)?;
+        let mut empty = Vec::new();
+        if force {
+            let processes = self.queries.processes_of(volume, false);
+            let is_down = |brick: &Brick| {
+                processes.iter().any(|it| it.pid.is_none() && it.role == ProcessRole::Brick(brick.into()))
+            };
+            empty.extend(
+                self.safety.find_empty_starts(volume, is_down, loss)?.into_iter().map(NewBrick::from),
+            );
+        } else {
             for (server, host) in volume.bricks.iter().map(|brick| (brick.server, &brick.host)) {
                 let request = PeerRequest::CheckBricks { volume: name.clone() };
                 self.servers.require(server, host, request, Phase::PreValidation)?;
             }
         }
-        self.proposer.commit(change)?;
+        brick_directories::with_prepared(
+            &self.servers,
+            &empty,
+            volume.id,
+            true,
+            Phase::PreValidation,
+            || self.proposer.commit(change),
+        )?;
         match self.queries.wait_for(&name, |process| process.pid.is_some()).join(", ") {
             down if down.is_empty() => Ok(()),
             down => Refusal::new(format!(

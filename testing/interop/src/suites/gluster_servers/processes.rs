@@ -174,7 +174,7 @@ pub fn brick_without_glusterd() -> anyhow::Result<()> {
     run(&pool, &lines).map(drop)
 }
 
-/// A brick of a volume without redundancy returns from `reset-brick`, with its files or with a new disk.
+/// A brick of a volume without redundancy returns from `reset-brick`, with its files or with a new disk if their loss is accepted.
 pub fn distributed_brick_is_reset() -> anyhow::Result<()> {
     let pool = Pool::start(&[Implementation::Lockstep])?;
     run(&pool, "volume create v $host:/srv/a $host:/srv/b; volume start v")?;
@@ -191,10 +191,15 @@ pub fn distributed_brick_is_reset() -> anyhow::Result<()> {
         "volume reset-brick v $host:/srv/b start; volume reset-brick v $host:/srv/b $host:/srv/b commit force",
     )?;
     count("20")?;
-    run(
-        &pool,
-        "volume reset-brick v $host:/srv/b start; rm -r /srv/b; volume reset-brick v $host:/srv/b $host:/srv/b commit",
-    )?;
+    run(&pool, "volume reset-brick v $host:/srv/b start; rm -r /srv/b; mkdir /srv/b")?;
+    let commit = "reset-brick v $host:/srv/b $host:/srv/b commit";
+    for words in [commit, "start v force"] {
+        run(
+            &pool,
+            &format!("(gluster --mode=script volume {words} 2>&1 || true) | grep -e --accept-data-loss"),
+        )?;
+    }
+    run(&pool, &format!("gluster --mode=script --accept-data-loss volume {commit}"))?;
     count(&run(&pool, "ls /srv/a | wc -l")?)?;
     count("20").map(drop)
 }

@@ -89,7 +89,18 @@ impl Survey<'_> {
     /// # Errors
     /// If too few bricks of a set are left.
     pub fn layout_for_restore(&self) -> Result<Layout, Refusal> {
+        if self.is_plain_undo() {
+            return self.in_shape_of_snapshot();
+        }
         self.in_shape_of_volume().map_or_else(|| self.in_shape_of_snapshot(), Ok)
+    }
+
+    /// Whether the snapshot is a whole undo point, and no brick has been added or replaced since a restore. The
+    /// volume's shape may then be that of the restored snapshot, which the administrator has not chosen.
+    fn is_plain_undo(&self) -> bool {
+        self.snapshot.is_undo_point()
+            && self.faults().is_empty()
+            && self.volume.bricks.iter().all(Brick::is_copy)
     }
 
     /// Keeps the snapshot's shape. An empty brick beside the volume's stands in for each that cannot be copied.

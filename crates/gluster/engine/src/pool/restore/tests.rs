@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use fastrand::Rng;
 use gluster_api::rebalance::RemovalStep;
-use gluster_api::snapshot::SnapshotSetting;
+use gluster_api::snapshot::{LogicalVolume, SnapshotSetting};
 use gluster_conf::options;
 
 use super::BrickCondition::{Damaged, Detached, Lost, Unfilled, Unknown, Whole};
@@ -87,7 +87,7 @@ impl Site {
     fn replace(&mut self, position: usize, server: u128) {
         let old = self.volume().bricks[position].to_string();
         let new = self.bricks(&[server]).remove(0);
-        self.apply(Change::ReplaceBrick { volume: "v".into(), old, new });
+        self.apply(Change::ReplaceBrick { volume: "v".into(), old, new, keeps_logical_volume: false });
     }
 
     fn add(&mut self, replicas: Option<u32>, servers: &[u128]) {
@@ -101,8 +101,8 @@ impl Site {
         });
     }
 
-    fn remove_first_set(&mut self) {
-        let bricks = self.volume().sets().next().unwrap().iter().map(ToString::to_string).collect();
+    fn remove_set(&mut self, number: usize) {
+        let bricks = self.volume().sets().nth(number).unwrap().iter().map(ToString::to_string).collect();
         let id = self.id();
         self.apply(Change::RemoveBricks {
             volume: "v".into(),
@@ -295,7 +295,7 @@ fn a_server_returns_if_only_it_has_the_latest_files() {
     assert_eq!(site.hosts(), "s1 s2");
 
     let mut site = with_snapshot(Geometry::replicated(1), &[1, 2]);
-    site.remove_first_set();
+    site.remove_set(0);
     site.restore("monday", &[]);
     assert_eq!(site.hosts(), "s1 s2");
 }
@@ -313,6 +313,47 @@ fn replicas_and_sets_that_are_younger_than_the_snapshot_stay() {
     assert_eq!(site.volume().bricks, today);
     let redone = site.restore("before-restore-v-2", &[WHOLE, WHOLE, Unfilled, Unfilled, Unfilled, Unfilled]);
     assert_eq!((redone.bricks, redone.objections), (restored, Vec::new()));
+}
+
+#[test]
+fn an_undo_takes_back_the_shape_that_the_restore_has_brought() {
+    for removed in [0, 1] {
+        let mut site = with_snapshot(Geometry::replicated(2), &[1, 2, 3, 4]);
+        site.remove_set(removed);
+        site.add(Some(3), &[5]);
+        let before = site.volume().clone();
+        site.restore("monday", &[]);
+        assert_eq!(site.hosts(), "s1 s2 s3 s4");
+        site.restore("before-restore-v-1", &[]);
+        assert_eq!((&site.volume().bricks, site.volume().geometry), (&before.bricks, before.geometry));
+    }
+}
+
+#[test]
+fn an_undo_keeps_a_server_that_has_replaced_another_since_the_restore() {
+    let mut site = with_snapshot(Geometry::replicated(2), &[1, 2]);
+    site.restore("monday", &[]);
+    site.start();
+    site.replace(1, 3);
+    site.restore("before-restore-v-1", &[]);
+    assert_eq!(site.hosts(), "s1 s3");
+}
+
+#[test]
+fn a_reset_brick_stays_on_its_logical_volume() {
+    let mut site = Site::new(Geometry::replicated(2), &[1, 2]);
+    site.pool.volumes[0].bricks[0].logical_volume = Some(Box::new(LogicalVolume {
+        device: "/dev/group/copy".into(),
+        file_system: "xfs".into(),
+        mount_options: String::new(),
+        mount_directory: "/".into(),
+    }));
+    let brick = site.volume().bricks[0].clone();
+    let (old, new) = (brick.to_string(), NewBrick::from(&brick));
+    let reset = Change::ReplaceBrick { volume: "v".into(), old, new, keeps_logical_volume: true };
+    assert_eq!(reset.protocol(), 1, "a server of protocol 0 would forget the logical volume");
+    site.apply(reset);
+    assert_eq!(site.volume().bricks[0], brick);
 }
 
 #[test]
@@ -371,7 +412,7 @@ fn every_restore_keeps_the_former_bricks_and_a_copy_of_each_set() {
             match rng.u8(..6) {
                 0 => site.replace(rng.usize(..site.volume().bricks.len()), rng.u128(1..=6)),
                 1 => site.add(None, &[rng.u128(1..=6), rng.u128(1..=6)]),
-                2 if site.volume().subvolume_count() > 1 => site.remove_first_set(),
+                2 if site.volume().subvolume_count() > 1 => site.remove_set(0),
                 2 | 3 => site.take(&format!("s{step}")),
                 _ => restores += usize::from(restore_at_random(&mut site, &mut rng)),
             }

@@ -53,9 +53,14 @@ impl BrickChanges {
         let (volume, leaving) = (pool.volume(&name)?, [brick(pool, &name, old)?]);
         let is_reset = *old == new;
         let bricks = resolve::bricks(pool, self.local.id, &[new])?;
-        let change =
-            Change::ReplaceBrick { volume: name.clone(), old: old.to_string(), new: bricks[0].clone() };
+        let change = Change::ReplaceBrick {
+            volume: name.clone(),
+            old: old.to_string(),
+            new: bricks[0].clone(),
+            keeps_logical_volume: is_reset && leaving[0].logical_volume.is_some(),
+        };
         pool.clone().apply(&change)?;
+        self.proposer.require_protocol(change.protocol())?;
         if !is_reset {
             self.safety.check_unused(volume, &bricks, loss)?;
         }
@@ -85,17 +90,30 @@ impl BrickChanges {
     }
 
     /// Puts a brick without replicas back into service. Nothing can be healed onto it, so the configuration stays.
-    fn resume_only_copy(&self, pool: &Pool, name: &str, spec: BrickSpec, force: bool) -> Result<(), Refusal> {
+    fn resume_only_copy(
+        &self,
+        pool: &Pool,
+        name: &str,
+        spec: BrickSpec,
+        force: bool,
+        loss: DataLoss,
+    ) -> Result<(), Refusal> {
+        let (volume, only_copy) = (pool.volume(name)?, brick(pool, name, &spec)?);
+        self.safety.check_has_files(volume, only_copy, loss)?;
         let request = PeerRequest::ResumeBrick { volume: name.to_owned(), path: spec.path.clone() };
         let bricks = resolve::bricks(pool, self.local.id, &[spec])?;
         self.proposer.check_majority(pool)?;
         brick_directories::with_prepared(
             &self.servers,
             &bricks,
-            pool.volume(name)?.id,
+            volume.id,
             force,
             Phase::PreValidation,
-            || self.servers.order(bricks[0].server, &bricks[0].host, request, Phase::PreValidation),
+            || {
+                // The first check passes a disk that is not mounted, and it may have been mounted since.
+                self.safety.check_has_files(volume, only_copy, loss)?;
+                self.servers.order(bricks[0].server, &bricks[0].host, request, Phase::PreValidation)
+            },
         )
     }
 
@@ -161,7 +179,7 @@ impl BrickChanges {
         let is_marked = |refusal: &Refusal| refusal.0.contains("is already part of a volume");
         let outcome = match pool.volume(&name)?.is_redundant() {
             true => self.swap_brick(pool, name, old, new, force, loss),
-            false => self.resume_only_copy(pool, &name, new, force).map(|()| None),
+            false => self.resume_only_copy(pool, &name, new, force, loss).map(|()| None),
         };
         outcome.map_err(|refusal| {
             if !is_marked(&refusal) {

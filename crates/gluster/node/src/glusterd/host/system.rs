@@ -1,5 +1,6 @@
 //! The machine on which the daemon really runs.
 
+use std::fs::File;
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::MetadataExt;
@@ -39,8 +40,14 @@ impl Host for System {
         UnixStream::connect(socket).is_ok()
     }
 
-    fn call_healer(&self, socket: &Path, operation: program::Brick, input: &Dict<'_>) -> io::Result<Vec<u8>> {
-        brick_ops::call(socket, operation, "", input)
+    fn call(
+        &self,
+        socket: &Path,
+        operation: program::Brick,
+        name: &str,
+        input: &Dict<'_>,
+    ) -> io::Result<Vec<u8>> {
+        brick_ops::call(socket, operation, name, input)
     }
 
     fn start(&self, Launch { mut command, what, record, is_ready }: Launch<'_>) -> io::Result<u32> {
@@ -90,5 +97,9 @@ impl Host for System {
 
     fn device_of(&self, path: &Path) -> Option<u64> {
         path.ancestors().find_map(|directory| directory.metadata().ok()).map(|found| found.dev())
+    }
+
+    fn clone_file(&self, source: &File, copy: &File) -> io::Result<()> {
+        Ok(rustix::fs::ioctl_ficlone(copy, source)?)
     }
 }

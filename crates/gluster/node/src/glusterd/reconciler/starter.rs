@@ -87,9 +87,14 @@ impl BrickStarter {
         self.absent.retain(|(id, ..)| *id != volume.id);
         for brick in bricks {
             let watch = AbsentBrick::watch(&*self.local.host, Path::new(&brick.path));
+            // The command marks an empty directory that nothing can fill, if it accepts the loss of the files.
+            let may_mark = force
+                && (volume.is_redundant()
+                    || old.is_some_and(|old| old.state == VolumeState::Created)
+                    || !replicas::is_blank(Path::new(&brick.path)));
             let marked = expected_mounts::require_disk(&*self.local.host, &brick.host, &brick.path)
                 .map_err(anyhow::Error::from)
-                .and_then(|()| brick_path::require_mark(&brick.path, volume.id, force));
+                .and_then(|()| brick_path::require_mark(&brick.path, volume.id, may_mark));
             if marked.is_err() || !brick_path::is_marked(&brick.path, volume.id) {
                 self.absent.push((volume.id, brick.clone(), watch));
             }

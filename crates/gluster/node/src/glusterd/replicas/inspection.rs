@@ -72,6 +72,17 @@ pub struct Inspection {
     /// The files whose copies on this brick do not match their signatures.
     #[serde(default)]
     pub damaged: PendingHeals,
+    /// `None` if the brick has entries, has been served, or is on a disk that is not mounted.
+    #[serde(default)]
+    pub vacancy: Option<Vacancy>,
+}
+
+/// What a mounted disk has in the place of a brick that it has never held.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Vacancy {
+    NoDirectory,
+    EmptyDirectory,
 }
 
 impl Inspection {

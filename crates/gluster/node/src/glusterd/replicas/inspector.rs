@@ -7,14 +7,14 @@ use std::sync::Arc;
 use gluster_api::{Brick, ProcessRole, Refusal, Volume};
 use uuid::Uuid;
 
-use super::inspection::PendingHeals;
+use super::inspection::{PendingHeals, Vacancy, is_blank};
 use super::safety::Presence;
 use super::{Inspection, Replica};
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peer_client::PeerClient;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 use crate::glusterd::processes::Processes;
-use crate::glusterd::{brick_path, parallel};
+use crate::glusterd::{brick_path, expected_mounts, parallel, snapshots};
 
 /// Reads a local brick's disk directly, and asks the other servers for theirs.
 #[derive(Clone)]
@@ -44,10 +44,19 @@ impl Inspector {
             Ok(found) => PeerReply::Inspection(Inspection {
                 is_running: self.processes.brick(volume, brick).is_some(),
                 is_marked: brick_path::is_marked(&brick.path, volume_id),
+                vacancy: self.vacancy(brick),
                 ..found
             }),
             Err(error) => PeerReply::Refused(Refusal(format!("{brick}: {error}"))),
         }
+    }
+
+    fn vacancy(&self, brick: &Brick) -> Option<Vacancy> {
+        let root = Path::new(&brick.path);
+        let is_vacant = is_blank(root)
+            && expected_mounts::require_disk(&*self.local.host, &brick.host, &brick.path).is_ok()
+            && (brick.logical_volume.is_none() || snapshots::is_mounted(brick));
+        is_vacant.then(|| if root.exists() { Vacancy::EmptyDirectory } else { Vacancy::NoDirectory })
     }
 
     pub fn request_inspection(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> io::Result<PeerReply> {

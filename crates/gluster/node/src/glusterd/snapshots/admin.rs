@@ -16,13 +16,13 @@ use uuid::Uuid;
 use super::copying::{Copying, Order};
 use super::participant::{Participant, SnapshotReply, SnapshotRequest};
 use super::{restoring, surveying};
-use crate::glusterd::holding;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peer_monitor::PeerMonitor;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 use crate::glusterd::proposer::Proposer;
 use crate::glusterd::queries::Queries;
 use crate::glusterd::servers::Servers;
+use crate::glusterd::{holding, random};
 
 const DESCRIPTION_BYTES_MAX: usize = 1024;
 
@@ -218,12 +218,12 @@ impl SnapshotAdmin {
         let when_down = "One or more bricks are not running. Please run volume status command to see brick status.\nAll bricks \
                          have to be online to take a snapshot.Please start the stopped brick and then issue snapshot create command.";
         let is_activated = is_enabled(&pool.options, ACTIVATE_ON_CREATE);
-        let id = Uuid::new_v4();
+        let id = random::uuid();
         let order = Order { source: origin, id, clone: None, stand_ins: &BTreeMap::new(), when_down };
         self.copying.run(&order, |bricks| {
             let mut volume = store::snapshot_volume(origin, id, bricks, pool.release());
             volume.state = if is_activated { VolumeState::Started } else { VolumeState::Stopped };
-            let (name, id, origin) = (name.clone(), Uuid::new_v4(), origin.name.clone());
+            let (name, id, origin) = (name.clone(), random::uuid(), origin.name.clone());
             SnapshotChange::Create(Box::new(Snapshot {
                 name,
                 id,
@@ -261,7 +261,7 @@ impl SnapshotAdmin {
         }
         let layout = self.plan_clone(pool, snapshot)?;
         let stand_ins = layout.empty.iter().map(|at| (*at, layout.bricks[*at].clone())).collect();
-        let id = Uuid::new_v4();
+        let id = random::uuid();
         let order = Order {
             source: &snapshot.volume,
             id,
@@ -275,8 +275,8 @@ impl SnapshotAdmin {
             SnapshotChange::Clone(Box::new(Volume {
                 name: clone.to_owned(),
                 id,
-                user: Uuid::new_v4().to_string(),
-                password: Uuid::new_v4().to_string(),
+                user: random::uuid().to_string(),
+                password: random::uuid().to_string(),
                 // The first start of a volume in the state `Created` marks no empty brick for healing.
                 state: if layout.empty.is_empty() { VolumeState::Created } else { VolumeState::Stopped },
                 version: 1,

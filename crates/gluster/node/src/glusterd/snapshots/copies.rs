@@ -19,10 +19,24 @@ use crate::glusterd::{brick_path, disks};
 /// The free space without which an empty brick may fail to start.
 const EMPTY_BRICK_BYTES: u64 = 4 << 20;
 
-/// Mounts a brick that began as a copy, and marks it as the volume's. Does nothing to other bricks.
+/// Mounts a brick that began as a copy, and marks it as the volume's. Does nothing to other bricks. A directory that
+/// is missing or has no volume id is left to the checks that apply to every brick.
 pub fn make_ready(volume: &Volume, brick: &Brick) -> anyhow::Result<()> {
     lvm::mount(brick)?;
-    if brick.is_copy() { mark(brick, volume.id) } else { Ok(()) }
+    let is_present = brick.is_copy() && brick_path::volume_id_of(&brick.path).is_ok();
+    if is_present { mark(brick, volume.id) } else { Ok(()) }
+}
+
+/// Provides the place of a brick that began as a copy, before it is reset. Does nothing for other bricks.
+pub fn provide_place(brick: &Brick) -> anyhow::Result<()> {
+    if brick.is_reflink_copy() {
+        return reflinks::create_home(Path::new(&brick.path)).with_context(|| brick.path.clone());
+    }
+    lvm::mount_exactly(brick).with_context(|| {
+        format!(
+            "{brick} was restored from LVM. To move it to another disk, use 'gluster volume replace-brick'"
+        )
+    })
 }
 
 /// Gives a new copy an identity of its own, so that nothing can take it for the brick that it was made from.

@@ -191,6 +191,16 @@ pub fn mount(brick: &Brick) -> anyhow::Result<()> {
     run(&["mount", "-o", &options.join(","), &copy.device, point]).map(drop)
 }
 
+/// Mounts the brick's logical volume, if it has one, and refuses another file system in its place.
+pub fn mount_exactly(brick: &Brick) -> anyhow::Result<()> {
+    let (Some(copy), Some(point)) = (&brick.logical_volume, brick.mount_point()) else { return Ok(()) };
+    mount(brick)?;
+    let node = |device: &str| std::fs::canonicalize(device).ok();
+    let mounted = disks::status(Path::new(point)).and_then(|disk| node(&disk.device));
+    ensure!(mounted.is_some() && mounted == node(&copy.device), "{point} is not on {}", copy.device);
+    Ok(())
+}
+
 pub fn unmount(brick: &Brick) -> anyhow::Result<()> {
     let Some(point) = brick.mount_point() else { return Ok(()) };
     let _mounting = MOUNTING.lock();

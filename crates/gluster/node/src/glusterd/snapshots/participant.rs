@@ -301,11 +301,9 @@ impl Participant {
                 Brick { path, logical_volume: Some(Box::new(copy)), ..brick.clone() }
             });
             let with_reflinks =
-                reflinks::plan(Path::new(&brick.path), &format!("{id}_{position}")).map(|path| Brick {
-                    path: path.display().to_string(),
-                    logical_volume: None,
-                    ..brick.clone()
-                });
+                reflinks::plan(&*self.local.host, Path::new(&brick.path), &format!("{id}_{position}")).map(
+                    |path| Brick { path: path.display().to_string(), logical_volume: None, ..brick.clone() },
+                );
             let is_foreign =
                 running.is_some_and(|running| running.implementation == Implementation::GlusterFs);
             let foreign =
@@ -362,7 +360,12 @@ impl Participant {
         let brick = self.own_bricks(&source.volume).find(|(own, _)| *own == position);
         let brick = brick.context("the volume's bricks have changed")?.1;
         let send = |step| {
-            anyhow::Ok(brick_ops::snapshot(&source.socket(brick), &brick.path, &BrickRequest { id, step })?)
+            anyhow::Ok(brick_ops::snapshot(
+                &*self.local.host,
+                &source.socket(brick),
+                &brick.path,
+                &BrickRequest { id, step },
+            )?)
         };
         let renamed_ids = match step {
             CopyStep::OnBrick(step) => return send(step),

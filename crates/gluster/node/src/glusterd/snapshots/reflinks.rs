@@ -9,6 +9,7 @@ use gluster_api::snapshot::REFLINK_DIRECTORY;
 use rustix::fs::{IFlags, Mode, OFlags};
 
 use crate::glusterd::disks;
+use crate::glusterd::host::Host;
 
 fn unnamed_file(directory: &Path) -> io::Result<File> {
     Ok(rustix::fs::open(directory, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR)?.into())
@@ -30,7 +31,7 @@ fn follow_copy_on_write(source: &File, empty: &File) -> io::Result<()> {
 ///
 /// # Errors
 /// The reason why the brick cannot be copied in this way.
-pub fn plan(path: &Path, name: &str) -> Result<PathBuf, String> {
+pub fn plan(host: &dyn Host, path: &Path, name: &str) -> Result<PathBuf, String> {
     let real = fs::canonicalize(path).map_err(|error| error.to_string())?;
     let parent = real.parent().unwrap_or(&real);
     let probe = |to: &Path| {
@@ -38,7 +39,7 @@ pub fn plan(path: &Path, name: &str) -> Result<PathBuf, String> {
         source.write_all(&[1])?;
         let copy = unnamed_file(to)?;
         follow_copy_on_write(&source, &copy)?;
-        io::Result::Ok(rustix::fs::ioctl_ficlone(copy, source)?)
+        host.clone_file(&source, &copy)
     };
     if let Err(error) = probe(&real) {
         let kind = disks::status(&real).map(|disk| disk.file_system).unwrap_or_default();
@@ -59,8 +60,8 @@ pub fn plan(path: &Path, name: &str) -> Result<PathBuf, String> {
     Ok(home.join(name))
 }
 
-/// Creates the empty directory for a copy of the brick at `source`.
-pub fn create(path: &Path, source: &Path) -> io::Result<()> {
+/// Creates the directory that holds the copy `path`, unless it exists.
+pub fn create_home(path: &Path) -> io::Result<()> {
     let home = path.parent().unwrap_or(path);
     fs::DirBuilder::new().mode(0o700).recursive(true).create(home)?;
     // The brick's parent may be writable for others.
@@ -68,6 +69,12 @@ pub fn create(path: &Path, source: &Path) -> io::Result<()> {
     if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
         return Err(io::Error::other(format!("{} is not a directory of root", home.display())));
     }
+    Ok(())
+}
+
+/// Creates the empty directory for a copy of the brick at `source`.
+pub fn create(path: &Path, source: &Path) -> io::Result<()> {
+    create_home(path)?;
     fs::DirBuilder::new().mode(0o700).create(path)?;
     follow_copy_on_write(&File::open(source)?, &File::open(path)?)
 }

@@ -7,12 +7,11 @@ use gluster_api::{Brick, Refusal, Volume};
 use gluster_conf::options;
 use gluster_engine::pool::{Change, Layout, Pool, Restoration, SnapshotChange, Survey};
 use observe::text::printable;
-use uuid::Uuid;
 
 use super::surveying::{self, Reports};
 use crate::glusterd::proposer::{Checks, Proposer};
 use crate::glusterd::servers::{Phase, Servers};
-use crate::glusterd::{brick_directories, geo};
+use crate::glusterd::{brick_directories, geo, random};
 
 /// Returns the account of what has changed.
 pub fn restore(
@@ -43,8 +42,8 @@ pub fn restore(
         geometry: layout.geometry,
         bricks: layout.bricks.clone(),
         undo_name: undo_name.clone(),
-        undo_id: Uuid::new_v4(),
-        undo_volume_id: Uuid::new_v4(),
+        undo_id: random::uuid(),
+        undo_volume_id: random::uuid(),
         time_s: super::now().as_second(),
     })));
     proposer.check_readable_by_all(pool, &change)?;

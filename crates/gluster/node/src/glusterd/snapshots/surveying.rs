@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::participant::{Cursor, SnapshotReply, SnapshotRequest};
 use crate::glusterd::peers::{PeerReply, PeerRequest};
+use crate::glusterd::random;
 use crate::glusterd::servers::Servers;
 
 /// The servers' reports. They need protocol 1.
@@ -22,7 +23,7 @@ pub fn survey<'a>(servers: &Servers, pool: &Pool, snapshot: &'a Snapshot, volume
     let mut places = vec![None; volume.bricks.len()];
     let mut silent_hosts = BTreeSet::new();
     let request =
-        SnapshotRequest::FindPlaces { source: volume.id, version: volume.version, id: Uuid::new_v4() };
+        SnapshotRequest::FindPlaces { source: volume.id, version: volume.version, id: random::uuid() };
     let asked: BTreeSet<Uuid> = volume.bricks.iter().map(|brick| brick.server).collect();
     for (server, reply) in servers.request_all(asked.into_iter(), |_| PeerRequest::Snapshot(request.clone()))
     {

@@ -37,7 +37,7 @@ pub fn on_secondary(sites: &Sites, script: &str) -> anyhow::Result<()> {
 fn replace_disk(sites: &Sites) -> anyhow::Result<()> {
     let brick = "gluster-00-servers:/srv/b1";
     sites.pool().run(0, &format!(
-        "set -e; gluster volume reset-brick v {brick} start; rm -r /srv/b1; gluster volume reset-brick v {brick} {brick} commit force"
+        "set -e; gluster volume reset-brick v {brick} start; rm -r /srv/b1; gluster --accept-data-loss volume reset-brick v {brick} {brick} commit force"
     )).map(drop)
 }
 

@@ -1,0 +1,68 @@
+//! Keeps an empty disk from taking the place of a brick whose files no other brick has. Clients would find the
+//! volume whole, and those files gone.
+
+use gluster_api::{Brick, Refusal, Volume, VolumeState};
+
+use super::inspection::Vacancy;
+use super::{DataLoss, Replica, ReplicaSafety};
+use crate::glusterd::geo;
+
+fn refusal(brick: &Brick, alternative: &str) -> Refusal {
+    Refusal(format!(
+        "{brick} is empty, and no other brick has its files, so they would leave the volume. Nothing was changed. Mount \
+         its former disk, or copy its directory from there with 'cp -a', and try again{alternative}. If the files are lost for \
+         good, repeat the command with --accept-data-loss"
+    ))
+}
+
+fn vacancy(replica: &Replica<'_>) -> Option<Vacancy> {
+    replica.inspection()?.vacancy
+}
+
+impl ReplicaSafety {
+    /// Refuses to reset a brick without replicas onto an empty disk, unless geo-replication fills it again.
+    pub fn check_has_files(&self, volume: &Volume, brick: &Brick, loss: DataLoss) -> Result<(), Refusal> {
+        if loss == DataLoss::Accepted {
+            return Ok(());
+        }
+        let is_refilled = || {
+            geo::describe_secondary(&self.servers, volume)
+                .is_some_and(|copy| !copy.is_released && copy.foreign_write_s.is_none())
+        };
+        match self.inspector.inspect(volume, std::slice::from_ref(brick))[0].inspection() {
+            None => Refusal::new(format!("{brick} cannot be read, or its server is not connected")),
+            Some(found) if found.vacancy.is_some() && !is_refilled() => Err(refusal(brick, "")),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// The empty directories that `volume start … force` would put into service with no brick to fill them from.
+    /// Reads only the sets of which each brick `is_down` on a server that answers.
+    ///
+    /// # Errors
+    /// If there is one, and the loss is not accepted.
+    pub fn find_empty_starts<'a>(
+        &self,
+        volume: &'a Volume,
+        is_down: impl Fn(&Brick) -> bool,
+        loss: DataLoss,
+    ) -> Result<Vec<&'a Brick>, Refusal> {
+        let is_unmarked =
+            |one: &&Replica<'_>| vacancy(one) == Some(Vacancy::EmptyDirectory) && !one.is_empty();
+        let mut found = Vec::new();
+        for set in
+            volume.sets().filter(|set| volume.state != VolumeState::Created && set.iter().all(&is_down))
+        {
+            let set = self.inspector.inspect(volume, set);
+            if set.iter().all(|one| one.is_arbiter || vacancy(one).is_some()) {
+                found.extend(set.iter().filter(is_unmarked).map(|one| one.brick));
+            }
+        }
+        match found.first() {
+            Some(brick) if loss == DataLoss::Refused => {
+                Err(refusal(brick, ", or remove the empty directory to start only the other bricks"))
+            }
+            _ => Ok(found),
+        }
+    }
+}
