@@ -131,6 +131,7 @@ fn removed_files_are_reopened_on_a_volume_that_squashes_root() {
          until [ $({GLUSTER} volume top v open | grep -c \"Current open fds: 8,\") = 2 ]; do sleep 0.2; done"
     );
     lab.inside("a", &format!("timeout 60 python3 /root/idle.py remove '{restart}'"));
+    lab.inside("a", "timeout 60 python3 /root/idle.py remove upgrade");
 }
 
 #[test]

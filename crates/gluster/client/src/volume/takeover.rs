@@ -38,11 +38,19 @@ impl Takeover<'_> {
         flags: OpenFlags,
         locks: &[LockRange<'static>],
     ) -> Result<Arc<Handle>> {
-        let handle =
-            self.volume.descriptors().open(&Caller::default(), inode, flags & !CREATION_FLAGS).await?;
+        let (descriptors, flags) = (self.volume.descriptors(), flags & !CREATION_FLAGS);
+        let handle = match descriptors.open(&Caller::default(), Arc::clone(&inode), flags).await {
+            // The volume squashes root, and the user who has opened the file is not known.
+            Err(Errno::ACCES) => {
+                let found = self.volume.inode_on(inode.subvolume(), inode.gfid).lookup().await?.attributes;
+                let owner = Caller { uid: found.uid, gid: found.gid, ..Caller::default() };
+                Box::pin(descriptors.open(&owner, inode, flags)).await?
+            }
+            opened => opened?,
+        };
         let mut outcome = Ok(());
         if handle.inode.is_unlinked() {
-            outcome = self.volume.descriptors().keep_open(&Caller::default(), &handle.inode).await;
+            outcome = descriptors.keep_open(&handle.opener, &handle.inode).await;
         }
         for range in locks {
             if outcome.is_ok() {

@@ -1,13 +1,15 @@
 """idle.py COMMAND...: a user opens private files on /one, and uses them only after root has run each COMMAND.
 
-The command `remove` removes the files through /two.
+The command `remove` removes the files through /two, and `upgrade` replaces the daemon of /one.
 """
 
+import fcntl
 import os
 import subprocess
 import sys
 
 USER = 1000
+UPGRADE = 0x4CE0
 NAMES = [f"idle{number}" for number in range(8)]
 
 
@@ -26,6 +28,10 @@ for command in sys.argv[1:]:
     if command == "remove":
         for name in NAMES:
             os.unlink(f"/two/{name}")
+    elif command == "upgrade":
+        become(0)
+        fcntl.ioctl(os.open("/one", os.O_RDONLY), UPGRADE)
+        become(USER)
     else:
         become(0)
         subprocess.run(command, shell=True, check=True)
