@@ -6,8 +6,7 @@ use gluster_api::{Geometry, Request, Response};
 use procedures::Episode;
 use procedures::volume::{self, Planner, Step};
 
-use super::faults::{self, Fault};
-use super::world::{COMMAND_NS_MAX, World};
+use super::world::World;
 use super::{recovery, steps};
 use crate::world::S;
 
@@ -87,18 +86,14 @@ impl Drill<'_> {
                 if self.is_undisturbed { DUE_S } else { DOUBTFUL_S },
             );
         };
-        self.pause(stalled, COMMAND_NS_MAX);
-        let has_succeeded = self.world.attempt(0, request);
-        self.pause(stalled, 0);
+        let has_succeeded = self.world.attempt_during_stall(
+            0,
+            request,
+            &Vec::from_iter(stalled.iter().map(|it| steps::position(it))),
+        );
         // The lab's commands, and its look at the disks, take time too.
         self.world.run_for(if stalled.is_empty() { S } else { AFTER_STALL_NS });
         has_succeeded
-    }
-
-    fn pause(&mut self, servers: &[&str], ns: u64) {
-        servers
-            .iter()
-            .for_each(|server| faults::inflict(self.world, Fault::Pause(ns), steps::position(server)));
     }
 
     /// Returns false if the run cannot go on.

@@ -37,8 +37,13 @@ pub fn aim(world: &mut World) {
     };
     let strikes_others = passing.contains(&fault) && world.rng.chance(30);
     victims.retain(|at| (*at == chosen) != strikes_others);
+    strike(world, fault, &victims, duration_ns);
+}
+
+/// Schedules a fault of these servers for some step of the next command, and its end.
+pub fn strike(world: &mut World, fault: Fault, victims: &[usize], duration_ns: u64) {
     let delay_ns = short_delay(&mut world.rng, world.site.latency_ns);
-    for at in victims {
+    for &at in victims {
         world.schedule(delay_ns, Event::Fault(fault, at));
         world.schedule(delay_ns + duration_ns, Event::Repair(at));
     }

@@ -6,9 +6,11 @@ use gluster_api::{Brick, BrickSpec, Geometry, Request, Volume};
 use procedures::volume::{self, Planner, Step};
 use procedures::{Mistake, pick};
 
+use super::faults::{self, Fault};
 use super::machine::{self, locate};
 use super::steps;
 use super::world::World;
+use crate::world::S;
 
 const VOLUMES: [&str; 2] = ["data", "web"];
 
@@ -21,6 +23,8 @@ pub enum Action {
     MissWrites(Brick),
     /// A client that has an old layout writes to bricks that are being removed.
     LateWrite,
+    /// A server is cut off during the next command. Other faults strike only members of the pool.
+    CutOff(usize),
 }
 
 /// Starts an action. A command runs on any server of the pool.
@@ -44,6 +48,7 @@ pub fn take(world: &mut World, action: Action) {
         }
         // Mounts are paused during a commit, and the simulation has none.
         Action::LateWrite => world.write(!world.answers.has_doubt()),
+        Action::CutOff(at) => faults::strike(world, Fault::Isolation, &[at], 45 * S),
     }
 }
 
@@ -121,6 +126,9 @@ fn vary(world: &mut World, volume: &Volume, request: Request) -> Vec<Action> {
         *force = world.rng.chance(40);
     }
     let named = match &request {
+        Request::Probe { host } if world.rng.chance(50) => {
+            return vec![Action::CutOff(locate(host)), Action::Command(request)];
+        }
         Request::RemoveBricks { volume, bricks, step: RemovalStep::Commit, .. } => {
             return end_removal(world, volume, bricks);
         }

@@ -28,7 +28,7 @@ use crate::shared::Shared;
 use crate::world::{MS, S, US};
 
 /// No command may take longer, whatever fails.
-pub const COMMAND_NS_MAX: u64 = 600 * S;
+const COMMAND_NS_MAX: u64 = 600 * S;
 
 pub enum Event {
     Fault(Fault, usize),
@@ -221,6 +221,22 @@ impl World {
     /// Runs a command, and returns whether it has succeeded.
     pub fn attempt(&mut self, at: usize, request: Request) -> bool {
         self.issue(at, request);
+        self.await_answers();
+        self.last_claim == Claim::Done
+    }
+
+    /// Like [`Self::attempt`], while the daemons of the machines `stalled` are frozen.
+    pub fn attempt_during_stall(&mut self, at: usize, request: Request, stalled: &[usize]) -> bool {
+        self.issue(at, request);
+        // The scheduler cannot shorten a pause, so it is extended until the command ends.
+        for _ in 0..COMMAND_NS_MAX / S {
+            for process in stalled.iter().filter_map(|at| self.site.machine(*at, |machine| machine.process)) {
+                self.scheduler.pause(process, now_ns() + 2 * S);
+            }
+            if self.run_until(S, |world| world.running.is_empty()) {
+                break;
+            }
+        }
         self.await_answers();
         self.last_claim == Claim::Done
     }
