@@ -19,7 +19,7 @@ mod variations;
 mod world;
 
 use gluster_api::Request;
-use procedures::Kind;
+use procedures::{Kind, Sequence};
 
 use crate::Outcome;
 use crate::rng::Rng;
@@ -38,15 +38,24 @@ pub enum Defect {
 
 /// Runs the simulation for one seed. With `tracing`, it prints every command and fault, and the daemons' logs.
 pub fn run(seed: u64, tracing: bool) -> Outcome {
-    simulate(seed, tracing, None)
+    simulate(seed, drill_of(seed), tracing, None)
 }
 
 pub fn run_with_defect(seed: u64, defect: Defect) -> Outcome {
-    simulate(seed, false, Some(defect))
+    simulate(seed, drill_of(seed), false, Some(defect))
 }
 
-fn simulate(seed: u64, tracing: bool, defect: Option<Defect>) -> Outcome {
-    let is_drill = Kind::of_seed(seed) == Kind::Volume;
+/// Plays a drill that no seed has drawn.
+pub fn run_drill(sequence: Sequence) -> Outcome {
+    simulate(sequence.seed, Some(sequence), false, None)
+}
+
+fn drill_of(seed: u64) -> Option<Sequence> {
+    (Kind::of_seed(seed) == Kind::Volume).then(|| procedures::volume::sequence(seed))
+}
+
+fn simulate(seed: u64, drill: Option<Sequence>, tracing: bool, defect: Option<Defect>) -> Outcome {
+    let is_drill = drill.is_some();
     let sizes: &[u64] = if is_drill { &[procedures::volume::SERVERS.len() as u64] } else { &[3, 3, 4, 4, 5] };
     let mut world = match World::new(seed, sizes, tracing, defect) {
         Ok(world) => world,
@@ -59,9 +68,9 @@ fn simulate(seed: u64, tracing: bool, defect: Option<Defect>) -> Outcome {
         let machines = world.site.machines.len();
         let members = if is_drill { machines } else { world.rng.within(2, machines as u64 + 1) as usize };
         found_pool(&mut world, members);
-        match world.fault {
-            Some(_) => {}
-            None if is_drill => drill::play(&mut world, seed),
+        match &drill {
+            _ if world.fault.is_some() => {}
+            Some(sequence) => drill::play(&mut world, sequence),
             None => play_variations(&mut world),
         }
     };
@@ -113,7 +122,7 @@ fn follow(world: &mut World, own: Vec<Action>, rival: Vec<Action>, fault_percent
         if world.fault.is_some() {
             return;
         }
-        if world.rng.chance(fault_percent) {
+        if matches!(step, Action::Command(_)) && world.rng.chance(fault_percent) {
             faults::aim(world);
         }
         variations::take(world, step);

@@ -3,8 +3,8 @@
 use fastrand::Rng;
 use gluster_api::rebalance::{TaskStatus, aggregate};
 use gluster_api::{Geometry, Request, Response};
-use procedures::Episode;
 use procedures::volume::{self, Planner, Step};
+use procedures::{Episode, Sequence};
 
 use super::world::World;
 use super::{recovery, steps};
@@ -29,8 +29,7 @@ struct Drill<'a> {
 }
 
 /// The pool must have all servers, and no volume.
-pub fn play(world: &mut World, seed: u64) {
-    let sequence = volume::sequence(seed);
+pub fn play(world: &mut World, sequence: &Sequence) {
     let mut rng = Rng::with_seed(sequence.seed);
     let bricks = steps::specs(world, &volume::first_set(&mut rng));
     let geometry = Geometry::replicated(bricks.len() as u32);

@@ -62,6 +62,7 @@ pub fn inflict(world: &mut World, fault: Fault, at: usize) {
         Fault::Pause(ns) => {
             if let Some(process) = site.machine(at, |machine| machine.process) {
                 world.scheduler.pause(process, now_ns() + ns);
+                world.paused_until_ns = world.paused_until_ns.max(now_ns() + ns);
             }
         }
         Fault::DaemonCrash => world.kill_daemon(at),
@@ -96,14 +97,12 @@ pub fn inflict(world: &mut World, fault: Fault, at: usize) {
     }
 }
 
-/// Mounts the disks, restores the network and the power, and starts the daemon. Dead bricks stay dead.
+/// Mounts the disks, restores the network and the power, and starts the daemon. Dead bricks stay dead, and a
+/// pause ends by itself.
 pub fn repair(world: &mut World, at: usize) {
     world.trace(|| format!("{}: repaired", machine::name(at)));
     let mounted = world.site.machine(at, |machine| {
         (machine.is_deaf, machine.is_mute) = (false, false);
-        if let Some(process) = machine.process {
-            world.scheduler.pause(process, 0);
-        }
         machine.mount()
     });
     world.check(mounted);

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use gluster_api::snapshot::{SnapshotCommand, SnapshotSetting};
 use gluster_api::{Brick, Request, Volume, VolumeState};
+use threads::simulation::now_ns;
 
 use super::copies::Copies;
 use super::faults::{self, Fault};
@@ -33,7 +34,7 @@ pub fn restore(world: &mut World) -> bool {
     for at in 0..world.site.machines.len() {
         faults::repair(world, at);
     }
-    world.run_for(DECISION_NS);
+    world.run_for(world.paused_until_ns.saturating_sub(now_ns()) + DECISION_NS);
     restore_membership(world);
     eventually(world, all_agree);
     world.answers.settle();

@@ -58,6 +58,8 @@ pub struct World {
     pub name_count: usize,
     /// Something has stopped a brick that no daemon is meant to start by itself.
     pub needs_repair: bool,
+    /// When the last pause of a daemon ends. The scheduler cannot shorten one.
+    pub paused_until_ns: u64,
     /// The first failed check.
     pub fault: Option<String>,
     pub events: u64,
@@ -107,6 +109,7 @@ impl World {
             name_count: 0,
             known_bricks: BTreeSet::new(),
             needs_repair: false,
+            paused_until_ns: 0,
             fault: None,
             events: 0,
             trace_hash: 0,
@@ -228,7 +231,7 @@ impl World {
     /// Like [`Self::attempt`], while the daemons of the machines `stalled` are frozen.
     pub fn attempt_during_stall(&mut self, at: usize, request: Request, stalled: &[usize]) -> bool {
         self.issue(at, request);
-        // The scheduler cannot shorten a pause, so it is extended until the command ends.
+        // The pause is extended until the command ends.
         for _ in 0..COMMAND_NS_MAX / S {
             for process in stalled.iter().filter_map(|at| self.site.machine(*at, |machine| machine.process)) {
                 self.scheduler.pause(process, now_ns() + 2 * S);

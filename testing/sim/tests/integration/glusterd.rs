@@ -1,6 +1,7 @@
 //! The simulation of `glusterd` is deterministic, and detects false answers and lost copies.
 
-use sim::glusterd::{Defect, run, run_with_defect};
+use procedures::{Episode, Sequence};
+use sim::glusterd::{Defect, run, run_drill, run_with_defect};
 
 fn is_skipped(name: &str) -> bool {
     let is_root = rustix::process::geteuid().is_root();
@@ -37,4 +38,13 @@ fn the_removal_of_a_last_copy_is_detected() {
     }
     let mut faults = (0..200).filter_map(|seed| run_with_defect(seed, Defect::LossIsAccepted).fault);
     assert!(faults.any(|fault| fault.contains("with the last copy of")));
+}
+
+#[test]
+fn a_disk_with_a_restored_brick_is_replaced_as_printed() {
+    if is_skipped("a_disk_with_a_restored_brick_is_replaced_as_printed") {
+        return;
+    }
+    let episodes = ["restore", "replace-disk"].map(Episode::as_printed).into();
+    assert_eq!(run_drill(Sequence { seed: 0, episodes }).fault, None);
 }
