@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 
-use block::Buffer;
+use block::{Buffer, Claim};
 use drbd_api::admin::{MetaIndex, Refusal};
 use drbd_engine::event::FoundDisk;
 use drbd_format::meta::DiskSizes;
@@ -32,8 +32,8 @@ struct Device {
     block_bytes: u32,
 }
 
-/// Opens a block device exclusively, or a regular file. Uses direct I/O where it is supported.
-fn open(path: &Path) -> io::Result<Device> {
+/// Opens a block device exclusively, or a regular file with `claim`. Uses direct I/O where it is supported.
+fn open(path: &Path, claim: Claim) -> io::Result<Device> {
     let is_device = std::fs::metadata(path)?.file_type().is_block_device();
     let exclusive = if is_device { libc::O_EXCL } else { 0 };
     let with = |flags| OpenOptions::new().read(true).write(true).custom_flags(exclusive | flags).open(path);
@@ -42,6 +42,7 @@ fn open(path: &Path) -> io::Result<Device> {
         if !is_device && error.raw_os_error() == Some(libc::EINVAL) { with(0) } else { Err(error) }
     })?;
     if !is_device {
+        block::claim_file(&file, claim)?;
         let bytes = file.metadata()?.len();
         return Ok(Device { file, bytes, block_bytes: 512 });
     }
@@ -75,12 +76,16 @@ pub fn open_disk(disk: &Path, meta_disk: &Path, index: MetaIndex) -> Result<(Ope
         let code = if error.raw_os_error() == Some(libc::EBUSY) { claim_code } else { open_code };
         refused(code, format_args!("{}: {error}", path.display()))
     };
-    let data = open(disk).map_err(|error| classify(disk, code::OPEN_DISK, code::CLAIM_DISK, error))?;
+    let data = open(disk, Claim::Exclusive)
+        .map_err(|error| classify(disk, code::OPEN_DISK, code::CLAIM_DISK, error))?;
     let meta = match index {
         MetaIndex::Internal => None,
         _ => Some(
-            open(meta_disk)
-                .map_err(|error| classify(meta_disk, code::OPEN_MD_DISK, code::CLAIM_MD_DISK, error))?,
+            open(
+                meta_disk,
+                if matches!(index, MetaIndex::Index(_)) { Claim::Shared } else { Claim::Exclusive },
+            )
+            .map_err(|error| classify(meta_disk, code::OPEN_MD_DISK, code::CLAIM_MD_DISK, error))?,
         ),
     };
     let (meta_file, meta_bytes) = meta.as_ref().map_or((&data.file, data.bytes), |m| (&m.file, m.bytes));

@@ -75,7 +75,7 @@ pub fn gfs2(args: Vec<OsString>) -> ExitCode {
 fn execute(command: &Command) -> Result<String, CommandError> {
     match command {
         Command::Show { device, what, json } => {
-            let opened = device_file::open(device, false);
+            let opened = device_file::open_to_read(device);
             let disk = opened.map_err(|error| CommandError::Io(device.clone(), error))?;
             let page = show(&disk, what.as_deref())?;
             Ok(if *json { format!("{:#}\n", page.json()) } else { page.text() })

@@ -8,9 +8,7 @@ mod printer;
 mod undo_file;
 
 use std::ffi::OsString;
-use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::ExitCode;
@@ -20,7 +18,6 @@ use block::{Device, FileDevice};
 use gfs2_check::{Error, Guarded, Plan};
 use gfs2_format::dinode::Timestamp;
 use gfs2_format::{BlockKind, Superblock};
-use rustix::fs::OFlags;
 use rustix::io::Errno;
 use zerocopy::IntoBytes;
 
@@ -153,32 +150,16 @@ fn repair(device: &FileDevice, options: &Options, printer: &Printer) -> Result<S
     }
 }
 
-/// `O_EXCL` fails on a block device that this node has mounted, and keeps it from being mounted.
+/// Fails on a device that this node has mounted or attached to a mirror, and keeps it from being so.
 fn open(path: &Path, is_writable: bool) -> Result<FileDevice, Failure> {
-    let mut options = File::options();
-    options.read(true).write(is_writable).custom_flags(OFlags::EXCL.bits().cast_signed());
-    let file = device_file::check_kind(path).and_then(|()| options.open(path));
-    let device = file.and_then(FileDevice::of).map_err(|error| match Errno::from_io_error(&error) {
-        Some(Errno::BUSY) => (Status::Usage, "the device is busy. Unmount it on all nodes".to_owned()),
-        _ => (Status::Usage, format!("unable to open the device: {}", strerror(&error))),
-    })?;
-    match loop_device_on(path) {
-        Some(name) if !device.is_block_device() => Err((
-            Status::Usage,
-            format!("it is the file of /dev/{name}. Unmount that, and detach it or check it instead"),
-        )),
-        _ => Ok(device),
-    }
-}
-
-fn loop_device_on(image: &Path) -> Option<String> {
-    let image = image.canonicalize().ok()?;
-    let has_it = |device: &std::fs::DirEntry| {
-        let file = std::fs::read_to_string(device.path().join("loop/backing_file"));
-        file.is_ok_and(|file| Path::new(file.trim_end_matches('\n')) == image)
-    };
-    let device = std::fs::read_dir("/sys/block").ok()?.flatten().find(has_it)?;
-    Some(device.file_name().to_string_lossy().into_owned())
+    device_file::open_exclusively(path, is_writable).map_err(|error| {
+        let text = match Errno::from_io_error(&error) {
+            Some(Errno::BUSY) => "the device is busy. Unmount it on all nodes".to_owned(),
+            None if error.kind() == io::ErrorKind::ResourceBusy => error.to_string(),
+            _ => format!("unable to open the device: {}", strerror(&error)),
+        };
+        (Status::Usage, text)
+    })
 }
 
 fn stored_superblock(device: &dyn Device) -> Option<Superblock> {

@@ -122,7 +122,7 @@ fn ensure_unused(device: &FileDevice, path: &Path) -> Result<(), Exit> {
 }
 
 fn open(path: &Path) -> Result<FileDevice, Exit> {
-    let opened = crate::device_file::check_kind(path).and_then(|()| FileDevice::open_exclusively(path));
+    let opened = crate::device_file::open_exclusively(path, true);
     let device = opened.map_err(|error| match error.kind() {
         std::io::ErrorKind::InvalidInput => {
             let text = format!("'{}' is not a block device or regular file\n", path.display());

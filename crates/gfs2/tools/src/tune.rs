@@ -110,7 +110,9 @@ fn run(matches: &ArgMatches) -> Result<String, Failure> {
 }
 
 fn open(path: &Path, writes: bool) -> Result<FileDevice, Failure> {
-    device_file::open(path, writes)
+    let opened =
+        if writes { device_file::open_exclusively(path, true) } else { device_file::open_to_read(path) };
+    opened
         .map_err(|error| (format!("Unable to open device {}: {}", path.display(), strerror(&error)), DEVICE))
 }
 

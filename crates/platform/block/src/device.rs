@@ -208,13 +208,15 @@ impl FileDevice {
         written
     }
 
-    /// Opens a device for reading and writing with `O_EXCL`.
+    /// Opens a block device with `O_EXCL`, or [claims](crate::claim_file) a regular file.
     ///
     /// # Errors
     /// `EBUSY` if it is mounted or otherwise claimed; otherwise as for [`open`](Self::open).
-    pub fn open_exclusively(path: &Path) -> io::Result<Self> {
+    pub fn open_exclusively(path: &Path, is_writable: bool) -> io::Result<Self> {
         let flags = OFlags::EXCL.bits().cast_signed();
-        Self::of(OpenOptions::new().read(true).write(true).custom_flags(flags).open(path)?)
+        let file = OpenOptions::new().read(true).write(is_writable).custom_flags(flags).open(path)?;
+        crate::claim_file(&file, crate::Claim::Exclusive)?;
+        Self::of(file)
     }
 
     /// Whether this is a block device rather than a regular file.

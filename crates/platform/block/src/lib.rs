@@ -9,6 +9,7 @@
 
 mod buffer;
 mod buffer_pool;
+mod claim;
 mod device;
 pub mod loop_ioctl;
 pub mod mountinfo;
@@ -17,5 +18,6 @@ mod topology;
 
 pub use buffer::{ALIGNMENT_BYTES, Buffer, HEADROOM_BYTES, PermanentMemory};
 pub use buffer_pool::PERMANENT_BUFFERS;
+pub use claim::{Claim, claim_file};
 pub use device::{Device, FileDevice};
 pub use topology::{Topology, drop_cache, is_read_only, set_read_only};
