@@ -9,7 +9,6 @@ use clap::{CommandFactory, Parser, Subcommand};
 use cluster_api::membership::{Reply, Request};
 use cluster_conf::AUTHKEY;
 use cluster_manager_api::OUTCOME_UNKNOWN;
-use control::ControlError;
 
 use crate::client::{CallError, call_daemon};
 use crate::configured::Configured;
@@ -123,7 +122,7 @@ fn confirm_off(nodes: &[String]) -> Result<(), CallError> {
     for (count, id) in ids.into_iter().enumerate() {
         let mut text = match call_daemon(&Request::Fenced(id)) {
             Ok(_) => continue,
-            Err(CallError::Control(why @ (ControlError::Closed { .. } | ControlError::Transfer { .. }))) => {
+            Err(CallError::Control(why)) if why.is_unanswered() => {
                 format!(
                     "{OUTCOME_UNKNOWN}: the cluster daemon has not answered: {why}. Check with `lockstep status`"
                 )

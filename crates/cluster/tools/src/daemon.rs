@@ -47,7 +47,7 @@ impl RequestError {
         let Some(way_to_check) = way_to_check else { return self };
         let why = match self {
             Self::Refused(why) if why.starts_with(OUTCOME_UNKNOWN) => why,
-            Self::Control(why @ (ControlError::Closed { .. } | ControlError::Transfer { .. })) => {
+            Self::Control(why) if why.is_unanswered() => {
                 format!("{OUTCOME_UNKNOWN}: the cluster daemon has not answered: {why}")
             }
             refusal => return refusal,

@@ -130,11 +130,12 @@ impl Session {
         if let Some(refusal) = crate::shrink::check(self, command)? {
             return Ok(Err(refusal));
         }
-        let response = self.client.call(command).map_err(|error| match error {
-            ControlError::Timeout { .. } | ControlError::Closed { .. } | ControlError::Transfer { .. } => {
+        let response = self.client.call(command).map_err(|error| {
+            if error.is_unanswered() {
                 SessionError::OutcomeUnknown(error)
+            } else {
+                SessionError::Control(error)
             }
-            _ => SessionError::Control(error),
         })?;
         match response {
             Response::Done { warnings } => Ok(Ok(warnings)),

@@ -58,7 +58,7 @@ pub fn call(place: &Path, request: &Request) -> Result<Reply, CommandError> {
     match (client.call(request), way_to_check(request)) {
         (Ok(Reply::Refused(why)), _) => Err(CommandError::Refused(place.into(), why)),
         (Ok(reply), _) => Ok(reply),
-        (Err(why @ (ControlError::Closed { .. } | ControlError::Transfer { .. })), Some(check)) => {
+        (Err(why), Some(check)) if why.is_unanswered() => {
             Err(CommandError::Unanswered { place: place.into(), why, check })
         }
         (Err(why), _) => Err(CommandError::Control(place.into(), why)),

@@ -147,7 +147,7 @@ fn command_failure(error: ControlError) -> Failure {
             eprintln!("{}", outcome::unknown("glusterd has not answered in time", advice));
             connection_failure(error)
         }
-        ControlError::Closed { .. } | ControlError::Transfer { .. } => {
+        _ if error.is_unanswered() => {
             let advice = "Start glusterd. Once a majority of the servers is connected, 'gluster volume info' and \
                           'gluster pool list' show the outcome";
             Failure::Refused(

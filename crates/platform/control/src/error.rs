@@ -119,6 +119,16 @@ impl ControlError {
         }
     }
 
+    /// Whether a request was sent and its answer has not arrived, so that the daemon may have carried it out, or may
+    /// still do so.
+    pub fn is_unanswered(&self) -> bool {
+        matches!(
+            self,
+            Self::Timeout { awaited: message, .. } | Self::Closed { awaited: message } | Self::Transfer { what: message, .. }
+                if matches!(*message, "request" | "answer")
+        )
+    }
+
     /// Classifies a read or write error as a timeout, a closed connection or another failure.
     pub(crate) fn transfer(what: &'static str, timeout: Option<Duration>, source: io::Error) -> Self {
         match (source.kind(), timeout) {
@@ -131,5 +141,19 @@ impl ControlError {
             ) => Self::Closed { awaited: what },
             _ => Self::Transfer { what, source },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_failure_after_the_greeting_leaves_a_request_unanswered() {
+        for kind in [io::ErrorKind::TimedOut, io::ErrorKind::UnexpectedEof, io::ErrorKind::OutOfMemory] {
+            let during = |what| ControlError::transfer(what, Some(Duration::from_secs(1)), kind.into());
+            assert!(during("answer").is_unanswered() && !during("greeting").is_unanswered(), "{kind}");
+        }
+        assert!(!ControlError::NotUnderstood("unknown variant".into()).is_unanswered());
     }
 }
