@@ -5,6 +5,7 @@ use anyhow::ensure;
 use super::completion::invalidate_without_resync;
 use super::setup::{UP, seat_of};
 use super::testbed::{Implementation, PairNode, Testbed};
+use super::timeouts::{PUT_FREEZABLE_DISK, REMOVE_FREEZABLE_DISK};
 use super::verify::counter;
 use crate::drbd_node::DrbdNode;
 use crate::tutorial::{Host, ResourceConfig};
@@ -26,6 +27,10 @@ const EMPTY: &str = "mount -o remount,size=64m /run/thin";
 
 const LOSE_DISK: &str = "losetup -d $(cat /run/thin.loop); umount /run/thin; rm -f /run/thin.loop";
 
+/// Like [`FILL`], for the disk of [`PUT_FREEZABLE_DISK`]. Both commands end with `ENOSPC`.
+const FILL_FREEZABLE: &str =
+    "sync; fallocate -l 80M /run/cold/most; dd if=/dev/zero of=/run/cold/rest bs=1k oflag=sync; sync";
+
 /// A shell command that writes `WRITTEN_KIB` KiB to /dev/drbd0, at blocks that the sparse backing disk has
 /// not allocated.
 const WRITE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=4 seek=5000 oflag=direct 2>/dev/null";
@@ -44,14 +49,26 @@ fn on_thin_disk(
     primary: Host,
     failing: Host,
 ) -> anyhow::Result<[PairNode; 2]> {
+    on_sparse_disk(table, implementations, config, primary, failing, (PUT_THIN_DISK, "/run/thin.loop"))
+}
+
+/// Like [`on_thin_disk`], with the disk that the shell command `put` creates and names in the file `loop_file`.
+fn on_sparse_disk(
+    table: &mut Testbed,
+    implementations: [Implementation; 2],
+    config: ResourceConfig,
+    primary: Host,
+    failing: Host,
+    (put, loop_file): (&str, &str),
+) -> anyhow::Result<[PairNode; 2]> {
     let mut nodes = [
         table.start_node(Host::First, implementations[0], &config)?,
         table.start_node(Host::Second, implementations[1], &config)?,
     ];
     let node = &mut nodes[failing as usize];
-    node.run(PUT_THIN_DISK)?;
+    node.run(put)?;
     let disk = failing.disk();
-    node.run(&format!("ln -sfn $(cat /run/thin.loop) {disk}"))?;
+    node.run(&format!("ln -sfn $(cat {loop_file}) {disk}"))?;
     for member in &mut nodes {
         member.run(UP)?;
     }
@@ -61,7 +78,7 @@ fn on_thin_disk(
     let node = &mut nodes[primary as usize];
     node.run("drbdadm new-current-uuid --clear-bitmap r0/0")?;
     node.run("drbdadm primary r0")?;
-    // These blocks are allocated, so they stay writable when the tmpfs is full.
+    // These blocks are allocated, so they stay writable when the file system is full.
     node.run("dd if=/dev/urandom of=/dev/drbd0 bs=1M count=2 oflag=direct 2>/dev/null")?;
     for member in &mut nodes {
         member.await_in_sync()?;
@@ -188,16 +205,29 @@ pub fn detach_needs_consent(table: &mut Testbed, requester: Implementation) -> a
 pub fn only_current_disk_fails(table: &mut Testbed, implementation: Implementation) -> anyhow::Result<()> {
     for (protocol, status) in [('B', 0), ('C', i32::from(implementation == Implementation::Ours))] {
         let config = ResourceConfig { protocol, ..disk_options("on-io-error detach;") };
+        let disk = (PUT_FREEZABLE_DISK, "/run/cold.loop");
         let [mut primary, mut peer] =
-            on_thin_disk(table, [implementation; 2], config, Host::First, Host::Second)?;
+            on_sparse_disk(table, [implementation; 2], config, Host::First, Host::Second, disk)?;
         invalidate_without_resync(&mut primary)?;
-        peer.run(FILL)?;
-        primary.refused("dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 seek=5000 oflag=direct", status)?;
+        peer.run(FILL_FREEZABLE)?;
+        let mut write = || {
+            primary.refused("dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 seek=5000 oflag=direct", status)
+        };
+        if protocol == 'B' {
+            // Lockstep fails the write if the peer's error arrives before its own disk has finished, so the peer's
+            // disk must wait until the write has completed.
+            peer.run("fsfreeze --freeze /run/cold")?;
+            let written = write();
+            peer.run("fsfreeze --unfreeze /run/cold")?;
+            written?;
+        } else {
+            write()?;
+        }
         peer.await_state("* Diskless/*")?;
-        peer.run("cmp -n 4096 -i $((5000 * 4096)):0 /run/thin/disk.img /dev/zero")?;
+        peer.run("cmp -n 4096 -i $((5000 * 4096)):0 /run/cold/disk.img /dev/zero")?;
         primary.await_state("* Primary/* Inconsistent/*")?;
         primary.run("drbdadm down r0")?;
-        peer.run(&format!("drbdadm down r0; {LOSE_DISK}"))?;
+        peer.run(&format!("drbdadm down r0; {REMOVE_FREEZABLE_DISK}"))?;
     }
     Ok(())
 }
