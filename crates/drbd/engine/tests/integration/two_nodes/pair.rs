@@ -1,5 +1,6 @@
 //! The test harness: two engines with in-memory sockets and disks. A seed decides the order of events.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
@@ -58,6 +59,8 @@ pub struct Node {
     pub data: Option<SocketId>,
     pub meta: Option<SocketId>,
     pub closed: usize,
+    /// The engine's deadline, once it has been asked for since the last event. Most steps find the node idle.
+    timer: OnceCell<Option<Instant>>,
 }
 
 pub struct Pair {
@@ -124,7 +127,7 @@ impl Pair {
             let entropy = Box::new(move |bytes: &mut [u8]| bytes.fill_with(|| stream.next() as u8));
             let mut engine = Resource::new("r0", entropy);
             assert!((0..volumes).all(|volume| engine.add_volume(volume, volume.into())));
-            Node { engine, due: VecDeque::new(), data: None, meta: None, closed: 0 }
+            Node { engine, due: VecDeque::new(), data: None, meta: None, closed: 0, timer: OnceCell::new() }
         };
         let nodes = [node(1), node(2)];
         let (rng, now, agreed) = (Rng(seed), Instant(0), Agreed::NOTHING);
@@ -191,8 +194,8 @@ impl Pair {
     }
 
     pub fn state(&self, n: usize) -> (C, D, D) {
-        let device = &self.nodes[n].engine.status().devices[0];
-        (device.connection, device.disk, device.peer_disk)
+        let state = self.nodes[n].engine.state(0).expect("volume 0 exists");
+        (state.conn, state.disk, state.pdsk)
     }
 
     /// Runs both nodes until `holds` is true. Panics if that never happens.
@@ -304,6 +307,7 @@ impl Pair {
             self.durable.completed(*tag);
         }
         node.engine.handle(self.now, event, &mut actions);
+        node.timer.take();
         assert!(actions.len() < ACTIONS_MAX, "{} actions in one turn", actions.len());
         for action in actions {
             self.durable.issued(n, &action);
@@ -384,7 +388,7 @@ impl Pair {
         self.now = self.now + std::time::Duration::from_millis(ms);
     }
 
-    /// Delivers one queued event to the DRBD engine of test node `n`, or a timeout if none is queued. Disk
+    /// Delivers one queued event to the DRBD engine of test node `n`, or else a timeout if one is due. Disk
     /// completions may be reordered, but packets stay in order.
     pub fn step(&mut self, n: usize) {
         self.advance(1);
@@ -405,7 +409,12 @@ impl Pair {
             .take(4)
             .collect();
         if io.is_empty() {
-            return self.handle(n, Event::Timeout);
+            let node = &self.nodes[n];
+            if node.timer.get_or_init(|| node.engine.deadline()).is_some_and(|deadline| deadline <= self.now)
+            {
+                self.handle(n, Event::Timeout);
+            }
+            return;
         }
         let at = io[self.rng.below(io.len())];
         match self.nodes[n].due.remove(at) {
