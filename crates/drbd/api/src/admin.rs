@@ -94,6 +94,8 @@ pub enum Command {
     },
     /// Demotes a device to Secondary.
     Secondary { minor: u32 },
+    /// Demotes all volumes of a resource, or none if one of them is in use.
+    SecondaryAll { resource: String },
     /// Pauses the device's resync until `ResumeSync`.
     PauseSync { minor: u32 },
     /// Resumes a resync that `PauseSync` paused.
@@ -167,6 +169,9 @@ pub enum Command {
         /// The name of the resource to query, or `None` for all resources.
         resource: Option<String>,
     },
+    /// Changes nothing. Refused if `command` would now be refused, as far as this node knows that in advance. It checks
+    /// `Detach`, `Primary`, `Invalidate`, `InvalidateRemote` and `Verify`; any other passes.
+    Check { command: Box<Command> },
     /// Changes nothing. Refused if an [`Upgrade`](Self::Upgrade) would now cost applications more than a pause.
     CheckUpgrade,
     /// Drains I/O and hands the block devices over to a newly started daemon binary.

@@ -54,6 +54,8 @@ pub const DISCARD_IMPOSSIBLE: i32 = 123;
 pub const MINOR_INVALID: i32 = 127;
 /// An I/O error occurred on the metadata device.
 pub const IO_MD_DISK: i32 = 118;
+/// `ERR_STATE_NOT_ALLOWED`: the resulting state would be invalid.
+pub const STATE_NOT_ALLOWED: i32 = 128;
 /// The metadata device is too small.
 pub const MD_DISK_TOO_SMALL: i32 = 112;
 /// A resize is not allowed during a resync.

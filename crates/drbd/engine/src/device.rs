@@ -23,6 +23,7 @@ use crate::resync::load::ApplicationLoad;
 use crate::resync::session::ResyncState;
 use crate::resync::setup::ResyncSetup;
 use crate::state::State;
+use crate::state::sync_handshake::Mismatch;
 use crate::state::transition::TransitionPermit;
 use crate::step::Step;
 use crate::time::Instant;
@@ -47,6 +48,8 @@ pub struct Device {
 
     /// The backing device. Present from disk state Attaching until the device is Diskless again.
     pub disk: Option<Disk>,
+    /// Why the comparison with the peer has detached the disk that was attached last.
+    pub attach_mismatch: Option<Mismatch>,
     pub peer_disk: PeerDisk,
     pub uuid_exchange: UuidExchange,
     pub exposed: ExposedData,
@@ -81,6 +84,7 @@ impl Device {
             size_sectors: 0,
             counters: Counters::default(),
             disk: None,
+            attach_mismatch: None,
             peer_disk: PeerDisk::default(),
             uuid_exchange: UuidExchange::default(),
             exposed: ExposedData::default(),
@@ -247,7 +251,7 @@ impl Device {
         set(MetaFlags::PRIMARY_IND, primary);
         set(MetaFlags::CONNECTED_IND, s.conn > C::WFReportParams);
         set(MetaFlags::CONSISTENT, s.disk > D::Inconsistent);
-        set(MetaFlags::WAS_UP_TO_DATE, s.disk > D::Outdated);
+        set(MetaFlags::WAS_UP_TO_DATE, s.disk > D::Outdated && !disk.is_left_behind());
         set(MetaFlags::PEER_OUT_DATED, s.pdsk <= D::Outdated && s.pdsk >= D::Inconsistent);
         flags
     }

@@ -107,10 +107,21 @@ pub enum AdminCommand {
         disk: Box<FoundDisk>,
         options: DiskOptions,
     },
-    /// Detaches the disk, with the peer's consent if connected.
+    /// Changes nothing. `Attach` is answered before the disks are compared; this succeeds if the disk has stayed
+    /// attached, and is refused with `IN_TRANSIENT_STATE` until that is known.
+    AttachOutcome {
+        volume: u16,
+    },
+    /// Detaches the disk, with the peer's consent if connected. Refused if it may hold the only sound copy of a block.
     Detach {
         volume: u16,
     },
+    /// Detaches the disk of a resource that is going down. The disk is not being given up, so it may differ from the peer's.
+    DetachForDown {
+        volume: u16,
+    },
+    /// Changes nothing. Refused if this node would now refuse the command, as far as that is known in advance.
+    Check(Box<AdminCommand>),
     /// Grows the device to fit enlarged backing devices, or sets an explicit size.
     Resize {
         volume: u16,
@@ -197,8 +208,11 @@ impl AdminCommand {
     /// Returns the volume that the command addresses, or `None` if it addresses the whole resource.
     pub(crate) fn volume(&self) -> Option<u16> {
         match *self {
+            Self::Check(ref command) => command.volume(),
             Self::Attach { volume, .. }
+            | Self::AttachOutcome { volume }
             | Self::Detach { volume }
+            | Self::DetachForDown { volume }
             | Self::Resize { volume, .. }
             | Self::ForceDetach { volume }
             | Self::DiskOptions { volume, .. }
@@ -226,7 +240,11 @@ impl AdminCommand {
     pub(crate) fn waits_for_state_exchange(&self) -> bool {
         !matches!(
             self,
-            Self::DiskOptions { .. } | Self::Connect { .. } | Self::NetOptions(_) | Self::Disconnect { .. }
+            Self::AttachOutcome { .. }
+                | Self::DiskOptions { .. }
+                | Self::Connect { .. }
+                | Self::NetOptions(_)
+                | Self::Disconnect { .. }
         )
     }
 }
@@ -537,6 +555,10 @@ pub enum Action {
     /// A volume's disk has failed or was detached. The driver closes it once its pending operations have
     /// completed.
     DropDisk {
+        volume: u16,
+    },
+    /// The volume has no disk and the peer's is in use, so a restart must not attach its last disk as UpToDate.
+    DiskLeftBehind {
         volume: u16,
     },
     /// The device size has become known or has changed.

@@ -232,6 +232,15 @@ impl State {
         self.pdsk < D::Inconsistent && self.peer == Role::Primary
     }
 
+    pub fn has_primary(self) -> bool {
+        self.role == Role::Primary || self.peer == Role::Primary
+    }
+
+    /// Whether this node has no disk, and the connected peer's is UpToDate.
+    pub fn relies_on_peer_disk(self) -> bool {
+        self.disk == D::Diskless && self.conn >= C::Connected && self.pdsk == D::UpToDate
+    }
+
     /// Returns the part of the state that `resync-after` dependencies look at.
     pub fn resync_activity(self) -> ResyncActivity {
         ResyncActivity {

@@ -8,9 +8,11 @@ use drbd_api::admin::{Command, Response};
 pub fn required_access(command: &Command) -> Access {
     use Command::*;
     let role = match command {
+        Check { command } => required_access(command).role,
         Status { .. } | Show { .. } | Follow { .. } | CheckUpgrade => Role::View,
         Primary { force: false, .. }
         | Secondary { .. }
+        | SecondaryAll { .. }
         | PauseSync { .. }
         | ResumeSync { .. }
         | Verify { .. } => Role::Operate,

@@ -321,6 +321,7 @@ impl<P: Ports> Driver<P> {
             }
             Action::Release { payload } => self.payloads.release(payload),
             Action::Reply { ticket, outcome } => self.ports.complete_command(ticket, outcome),
+            Action::DiskLeftBehind { volume } => self.ports.disk_left_behind(volume),
             Action::DropDisk { volume } => {
                 self.fail_jobs(volume);
                 self.ports.drop_disk(volume);

@@ -19,7 +19,7 @@ use crate::restart::Policy;
 const VERSION: u32 = 2;
 
 /// Stores hand-over records with the supervisor. Without a supervisor, every method does nothing.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct HandoverStore {
     supervisor: Mutex<Option<Supervisor>>,
 }
@@ -251,6 +251,26 @@ impl HandoverStore {
         if is_limited { self.store(&name, &[], &[]) } else { self.remove(&name) }
     }
 
+    /// Records the volumes whose peer has continued without their disk. The resource's thread does that at once, while
+    /// the resource's own record changes only with a command, and so still names a disk that has failed.
+    pub fn store_left_behind(&self, resource: &str, volumes: &BTreeSet<u16>) {
+        let name = format!("left-behind/{resource}");
+        let data: Vec<u8> = volumes.iter().flat_map(|volume| volume.to_le_bytes()).collect();
+        if data.is_empty() { self.remove(&name) } else { self.store(&name, &data, &[]) }
+    }
+
+    /// Removes the disks of [`Self::store_left_behind`] from a resource's record. Attached again, they would pass for
+    /// UpToDate.
+    fn forget_left_behind(&self, resource: &mut ResourceRecord, data: &[u8]) {
+        for (volume, attach) in resource.minors.values_mut() {
+            if data.chunks(2).any(|stored| stored == volume.to_le_bytes()) {
+                *attach = None;
+            }
+        }
+        self.store_resource(resource);
+        self.store_left_behind(&resource.name, &BTreeSet::new());
+    }
+
     /// Fetches and decodes the records that the previous worker stored. Unreadable records are logged and
     /// skipped.
     pub fn inherit(&self) -> InheritedState {
@@ -262,6 +282,7 @@ impl HandoverStore {
         let mut inherited = InheritedState::default();
         let mut parts: BTreeMap<u32, BTreeMap<String, InheritedFd>> = BTreeMap::new();
         let mut files: BTreeMap<u32, InheritedFuse> = BTreeMap::new();
+        let mut left_behind: BTreeMap<String, Vec<u8>> = BTreeMap::new();
         for HandoverRecord { name, data, mut fds } in all {
             match name.split_once('/') {
                 Some(("resource", _)) => match ResourceRecord::decode(&data) {
@@ -273,6 +294,7 @@ impl HandoverStore {
                     ),
                 },
                 Some(("permit", resource)) => drop(inherited.leased_resources.insert(resource.to_owned())),
+                Some(("left-behind", resource)) => drop(left_behind.insert(resource.to_owned(), data)),
                 Some(("ublk", minor)) => {
                     if let (Ok(minor), Some(device)) = (minor.parse(), ublk::Device::from_record(&data)) {
                         inherited.frontends.insert(
@@ -298,6 +320,11 @@ impl HandoverStore {
                 }
                 None if name == "control" => inherited.control = fds.pop(),
                 None => {}
+            }
+        }
+        for resource in &mut inherited.resources {
+            if let Some(data) = left_behind.get(&resource.name) {
+                self.forget_left_behind(resource, data);
             }
         }
         for (minor, mut kinds) in parts {

@@ -1,5 +1,6 @@
 //! The daemon's table of resources, and the execution of drbdsetup's commands on them.
 
+mod check;
 mod connection;
 mod creation;
 mod disks;
@@ -115,7 +116,7 @@ struct ResourceEntry {
 pub struct Registry {
     run: PathBuf,
     device_kind: DeviceKind,
-    handover: HandoverStore,
+    handover: Arc<HandoverStore>,
     resources: Mutex<BTreeMap<String, ResourceEntry>>,
     /// The resource and volume of each minor. Has its own lock, so a lookup never waits for another
     /// resource's command.
@@ -131,7 +132,7 @@ impl Registry {
         Self {
             run,
             device_kind,
-            handover,
+            handover: Arc::new(handover),
             resources: Mutex::default(),
             minors: Mutex::default(),
             resync_groups: Arc::default(),
@@ -166,7 +167,9 @@ impl Registry {
             Command::NewMinor { resource, minor, volume, is_implicit, alias } => {
                 self.new_minor(&resource, minor, volume, is_implicit, alias)
             }
-            Command::Attach { minor, .. } => self.keeping_standby(&[minor], || self.attach(minor, command)),
+            Command::Attach { minor, .. } => {
+                self.keeping_standby(&[minor], || self.attach_and_compare(minor, command))
+            }
             Command::Detach { minor, force } => self.detach(minor, force),
             Command::DiskOptions { minor, options } => self.disk_options(minor, options),
             Command::Connect { ref resource, .. } => self.connect(&resource.clone(), command),
@@ -176,6 +179,7 @@ impl Registry {
                 self.keeping_standby(&[minor], || self.primary(minor, force))
             }
             Command::Secondary { minor } => self.keeping_standby(&[minor], || self.secondary(minor)),
+            Command::SecondaryAll { resource } => self.secondary_all(&resource),
             Command::PauseSync { minor } => {
                 self.execute_on_minor(minor, |volume| AdminCommand::PauseSync { volume, paused: true })
             }
@@ -206,6 +210,7 @@ impl Registry {
             Command::DelMinor { minor } => self.del_minor(minor),
             Command::DelResource { resource } => self.del_resource(&resource),
             Command::Down { resource } => self.down(&resource),
+            Command::Check { command } => self.check(&command),
             Command::CheckUpgrade => self.check_upgrade(),
             Command::Upgrade => self.upgrade(),
             Command::Shutdown => self.shutdown(),

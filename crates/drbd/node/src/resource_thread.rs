@@ -3,6 +3,7 @@
 mod commands;
 mod input_clock;
 mod last_sector;
+mod left_behind;
 mod lent_pages;
 mod network;
 mod ports;
@@ -30,12 +31,14 @@ use socket2::Socket;
 use crate::driver::{DiskToken, Driver, Ports};
 use crate::event_log::EventLog;
 use crate::handlers::Handlers;
+use crate::handover::HandoverStore;
 use crate::peer_socket::PeerSocket;
 use crate::reactor::{Completion, Disk, Interest, Reactor};
 use crate::report::Reporter;
 use crate::resync_groups::ResyncGroups;
 pub use commands::{OpenDisk, Outcome, Resizer, ThreadCommand, ThreadHandle, apply_size};
 use input_clock::InputClock;
+use left_behind::LeftBehind;
 use served_frontend::ServedFrontend;
 pub use served_frontend::ServiceMode;
 
@@ -82,6 +85,7 @@ struct SystemPorts {
     clock: InputClock,
     reactor: Reactor,
     disks: FxHashMap<u16, VolumeDisks>,
+    left_behind: LeftBehind,
     sockets: BTreeMap<u64, PeerSocket>,
     socket_counter: u64,
     listener: Option<Socket>,
@@ -143,7 +147,11 @@ impl ResourceThread {
     ///
     /// # Errors
     /// If a descriptor or the thread cannot be created.
-    pub fn spawn(name: &str, resync_groups: Arc<ResyncGroups>) -> io::Result<ThreadHandle> {
+    pub fn spawn(
+        name: &str,
+        resync_groups: Arc<ResyncGroups>,
+        handover: Arc<HandoverStore>,
+    ) -> io::Result<ThreadHandle> {
         let (sender, commands) = channel();
         let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
         let handle = ThreadHandle { commands: sender, wake };
@@ -159,8 +167,8 @@ impl ResourceThread {
                 tracing::info!(%error, "a higher priority is not granted; load can delay answers to pings");
             }
             // An io_uring must be created by the thread that submits to it.
-            let worker =
-                Reactor::new().map(|reactor| Self::new(engine, reactor, commands, own, resync_groups));
+            let worker = Reactor::new()
+                .map(|reactor| Self::new(engine, reactor, commands, own, resync_groups, handover));
             match worker {
                 Ok(worker) => {
                     let _ = ready.send(Ok(()));
@@ -181,12 +189,14 @@ impl ResourceThread {
         commands: Receiver<ThreadCommand>,
         handle: ThreadHandle,
         resync_groups: Arc<ResyncGroups>,
+        handover: Arc<HandoverStore>,
     ) -> Self {
         let wake = Arc::clone(&handle.wake);
         let ports = SystemPorts {
             clock: InputClock::start(),
             reactor,
             disks: FxHashMap::default(),
+            left_behind: LeftBehind::new(engine.name(), handover),
             sockets: BTreeMap::new(),
             socket_counter: 0,
             listener: None,

@@ -16,6 +16,7 @@ use std::io::{self, BufRead, IsTerminal, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use block::Claim;
 use drbd_format::Malformed;
 use drbd_format::meta::{
     DiskSizes, LastKnown, Layout, MetaFlags, Placement, SUPER_BLOCK_BYTES, SuperBlock, TooSmall,
@@ -71,22 +72,22 @@ impl MetaDisk {
     /// If a device cannot be opened or is in use (status 20), or is too small (status 10).
     pub fn open(path: &Path, placement: Placement, data: Option<&Path>) -> Result<Self, Failed> {
         // Several resources share a device with indexed slots, so none may claim it exclusively.
-        let exclusive = if matches!(placement, Placement::Indexed(_)) { 0 } else { libc::O_EXCL };
-        Self::open_with(
-            OpenOptions::new().read(true).write(true).custom_flags(exclusive),
-            path,
-            placement,
-            data,
-        )
+        let (exclusive, claim) = match placement {
+            Placement::Indexed(_) => (0, Claim::Shared),
+            _ => (libc::O_EXCL, Claim::Exclusive),
+        };
+        let opened = OpenOptions::new().read(true).write(true).custom_flags(exclusive).open(path);
+        let claimed = opened.and_then(|file| block::claim_file(&file, claim).map(|()| file));
+        Self::of(claimed, path, placement, data)
     }
 
     /// Like [`Self::open`], but without claiming the device: a monitor's query must not make an attach fail.
     pub fn open_to_read(path: &Path, placement: Placement, data: Option<&Path>) -> Result<Self, Failed> {
-        Self::open_with(OpenOptions::new().read(true), path, placement, data)
+        Self::of(File::open(path), path, placement, data)
     }
 
-    fn open_with(
-        options: &OpenOptions,
+    fn of(
+        opened: io::Result<File>,
         path: &Path,
         placement: Placement,
         data: Option<&Path>,
@@ -95,7 +96,7 @@ impl MetaDisk {
             eprintln!("{step}({}) failed: {}", path.display(), system_text(&error));
             Failed { status: EXIT_DEVICE }
         };
-        let mut file = options.open(path).map_err(|error| failed("open", path, error))?;
+        let mut file = opened.map_err(|error| failed("open", path, error))?;
         let bytes = file.seek(SeekFrom::End(0)).map_err(|error| failed("lseek", path, error))?;
         check_size(path, placement, bytes)?;
         let data_bytes = match data {
@@ -197,6 +198,13 @@ fn name_unreplicated_changes(disk: &MetaDisk, block: &SuperBlock) {
     if block.flags.has(MetaFlags::CONSISTENT) && block.uuids[1] != 0 {
         eprintln!(
             "{} has data that its peer lacks. Without this meta-data, the next resync overwrites that data.",
+            disk.path.display()
+        );
+    }
+    if block.flags.has(MetaFlags::CONSISTENT) && block.extension.has_differences {
+        eprintln!(
+            "A verify has found that {} differs from its peer. Without this meta-data, the next resync overwrites \
+             those blocks, even if they are the sound ones.",
             disk.path.display()
         );
     }

@@ -6,6 +6,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use drbd_api::status::DeviceStatus;
 use drbd_conf::model::Setting;
 use drbd_conf::options::Kind;
 use drbd_conf::value;
@@ -15,6 +16,13 @@ use crate::session::{Session, SessionError};
 
 /// Exit status if the wait times out.
 pub const EXIT_TIMEOUT: u8 = 5;
+
+/// Exit status of `wait-sync` if the disks are not in sync and no resync is under way.
+const EXIT_NOT_SYNCED: u8 = 11;
+
+/// How long `wait-sync` waits for a resync that is due. After `primary --force` or an attach, the nodes are Connected
+/// until they have compared their disks. This is the default `timeout` for the peer's answers.
+const START_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Exit status if the minor does not exist.
 const EXIT_NO_MINOR: u8 = 20;
@@ -27,7 +35,7 @@ pub const POLL: Duration = Duration::from_millis(200);
 pub enum WaitCondition {
     /// The handshake with the peer has completed.
     Connected,
-    /// The device is connected and no resync is running.
+    /// The device is connected, and both disks are UpToDate.
     Synced,
 }
 
@@ -131,17 +139,77 @@ pub fn wait(
     let (timeout, warnings) = options.timeout(device.peer_disk, device.was_degraded);
     eprint!("{warnings}");
     let deadline = timeout.map(|timeout| Instant::now() + timeout);
+    let mut idle_since: Option<Instant> = None;
     loop {
-        // Stop waiting for a device that has been removed.
-        let found = session.minor(minor)?;
-        if found.is_none_or(|(_, device)| options.is_finished(condition, device.connection)) {
+        let found = session.minor(minor)?.map(|(_, device)| device);
+        let is_finished =
+            found.as_ref().is_none_or(|device| options.is_finished(condition, device.connection));
+        if !is_finished {
+            idle_since = None;
+        } else if condition == WaitCondition::Connected {
             return Ok(0);
+        } else {
+            let Some(why) = found.as_ref().map_or(Some(NotSynced::Removed), NotSynced::of) else {
+                return Ok(0);
+            };
+            let idle = idle_since.get_or_insert_with(Instant::now).elapsed();
+            if why != NotSynced::NoResync || idle >= START_TIMEOUT {
+                eprintln!("{minor}: not in sync{}: {why}", described(found.as_ref()));
+                return Ok(EXIT_NOT_SYNCED);
+            }
         }
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            if condition == WaitCondition::Synced {
+                eprintln!("{minor}: not in sync{}: the timeout has expired", described(found.as_ref()));
+            }
             return Ok(EXIT_TIMEOUT);
         }
         thread::sleep(POLL);
     }
+}
+
+/// Why the disks of a device without a running resync are not in sync.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+enum NotSynced {
+    #[error("the device was removed; run `drbdadm up`")]
+    Removed,
+    #[error(
+        "the node does not try to connect; remove the cause that the log names, and run `drbdadm connect`"
+    )]
+    StandAlone,
+    #[error("a disk has failed or is detached; repair it, and run `drbdadm attach` on its node")]
+    Diskless,
+    #[error(
+        "neither disk is UpToDate; bring back the one that is. On a new pair, run `drbdadm primary --force`"
+    )]
+    NoSource,
+    #[error(
+        "the resync was aborted or has not begun; remove the cause that the log names, then disconnect and connect"
+    )]
+    NoResync,
+}
+
+impl NotSynced {
+    fn of(device: &DeviceStatus) -> Option<Self> {
+        let (worse, better) = (device.disk.min(device.peer_disk), device.disk.max(device.peer_disk));
+        if !device.connection.is_connected() {
+            Some(Self::StandAlone)
+        } else if worse == DiskState::UpToDate {
+            None
+        } else if worse <= DiskState::Failed {
+            Some(Self::Diskless)
+        } else if (worse, better) == (DiskState::Inconsistent, DiskState::Inconsistent) {
+            Some(Self::NoSource)
+        } else {
+            Some(Self::NoResync)
+        }
+    }
+}
+
+fn described(device: Option<&DeviceStatus>) -> String {
+    device.map_or_else(String::new, |device| {
+        format!(" ({}, {}/{})", device.connection, device.disk, device.peer_disk)
+    })
 }
 
 #[cfg(test)]

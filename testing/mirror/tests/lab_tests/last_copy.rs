@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mirror::kills::WORKER;
 use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
 use testing_lab::can_run;
 
@@ -84,4 +85,26 @@ fn a_second_growth_finds_the_current_meta_data_on_both_nodes() {
     }
     pair.await_in_sync("drbd0", "Secondary/Secondary");
     assert_eq!(lab.inside("drbd0", "drbdadm primary r0 && head -c 3 /dev/drbd0"), "new");
+}
+
+#[test]
+fn a_new_worker_does_not_serve_from_a_disk_that_has_failed() {
+    if !can_run("a_new_worker_does_not_serve_from_a_disk_that_has_failed") {
+        return;
+    }
+    let pair = Pair::mirrored(PairOptions::small("stale"), MIRROR_LOAD);
+    let lab = &pair.lab;
+    let write = |word: &str| {
+        format!("printf {word} | dd of=/dev/drbd0 bs=4096 conv=sync,fsync oflag=direct status=none")
+    };
+    lab.inside("drbd0", &write("old"));
+    lab.fault(&["volume", "drbd0", "error", "--write"]);
+    lab.inside("drbd0", &write("new"));
+    pair.await_state("drbd0", "Connected", "Primary/Secondary", "Diskless/UpToDate");
+    lab.fault(&["heal", "--all"]);
+    let read = "dd if=/dev/drbd0 bs=4096 count=1 iflag=direct status=none | head -c 3";
+    assert_eq!(lab.inside("drbd0", &format!("kill -9 $({WORKER}) && {read}")), "new");
+    lab.inside("drbd0", "drbdadm attach r0 && drbdsetup wait-sync 0");
+    assert_eq!(lab.inside("drbd0", &format!("kill -9 $({WORKER}) && {read}")), "new");
+    pair.await_in_sync("drbd0", "Primary/Secondary");
 }

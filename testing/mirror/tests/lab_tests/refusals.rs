@@ -13,6 +13,16 @@ mod code {
     pub const NO_UP_TO_DATE_DISK: i32 = 17;
 }
 
+/// Returns a pair in sync whose backing devices are the regular files /root/disk.
+fn on_files(test: &'static str) -> Pair {
+    let pair = Pair::booted(PairOptions::small(test), MIRROR_LOAD);
+    for server in SERVERS {
+        pair.lab.inside(server, "truncate -s 32M /root/disk");
+    }
+    pair.mirror(&quick_resource().replace("/dev/xvdb1", "/root/disk").replace("/dev/xvdf1", "/root/disk"));
+    pair
+}
+
 #[test]
 fn another_secret_is_no_peer() {
     if !can_run("another_secret_is_no_peer") {
@@ -154,4 +164,45 @@ fn a_pulled_cable_is_noticed_and_healed() {
     lab.inside("drbd0", "drbdadm secondary r0");
     let disks = pair.down_and_read();
     assert!(disks[0] == disks[1], "the disks differ");
+}
+
+#[test]
+fn an_attach_that_finds_a_split_brain_fails() {
+    if !can_run("an_attach_that_finds_a_split_brain_fails") {
+        return;
+    }
+    let pair = on_files("attach");
+    let lab = &pair.lab;
+    lab.inside(
+        "drbd1",
+        "drbdadm disconnect r0 && drbdadm primary r0 && drbdadm secondary r0 && drbdadm detach r0",
+    );
+    lab.inside("drbd0", "drbdadm disconnect r0; drbdadm connect r0");
+    lab.inside("drbd1", "drbdadm connect r0");
+    pair.await_state("drbd1", "Connected", "Secondary/Primary", "Diskless/UpToDate");
+    let output = lab.expect_status("drbd1", "drbdadm attach r0", 10);
+    assert!(output.contains("split brain") && output.contains("--discard-my-data"), "{output}");
+    assert_eq!(pair.state("drbd1"), "Connected Secondary/Primary Diskless/UpToDate");
+    lab.expect_status("drbd1", "drbdsetup wait-sync 0", code::STATE_CHANGE_FAILED);
+    lab.inside("drbd1", "drbdadm disconnect r0 && drbdadm attach r0 && drbdadm connect --discard-my-data r0");
+    lab.inside("drbd1", "drbdsetup wait-sync 0");
+}
+
+#[test]
+fn a_file_that_backs_a_mirror_is_not_written_past_it() {
+    if !can_run("a_file_that_backs_a_mirror_is_not_written_past_it") {
+        return;
+    }
+    const MKFS: &str = "mkfs.gfs2 -O -p lock_nolock -J 8";
+    let pair = on_files("file");
+    let lab = &pair.lab;
+    lab.inside("drbd0", &format!("{MKFS} /dev/drbd0"));
+    let before = lab.inside("drbd1", "cksum /root/disk");
+    for tool in ["fsck.gfs2 -y", MKFS, "tunegfs2 -L other:name"] {
+        let output = lab.ssh("drbd1", &format!("{tool} /root/disk"));
+        assert!(output.status != 0 && output.stderr.contains("in use by DRBD"), "{tool}: {output:?}");
+    }
+    lab.expect_status("drbd1", "drbdmeta --force 5 v08 /root/disk internal create-md", 20);
+    assert_eq!(lab.inside("drbd1", "tunegfs2 -l /root/disk >/dev/null && cksum /root/disk"), before);
+    lab.inside("drbd1", "drbdadm down r0 && fsck.gfs2 -n /root/disk");
 }

@@ -62,8 +62,16 @@ fn each_volume_has_a_role(pair: &Pair) {
     pair.await_any("drbd0", "connected again", |state| state.starts_with("Connected Connected"));
     assert_eq!(of_r0("drbd1", "role"), "Primary/Secondary\nSecondary/Secondary\n");
 
-    // An open device cannot be demoted, but the other volume can.
+    // A command on the resource that one volume refuses leaves the other as it was.
     lab.inside("drbd1", "drbdadm primary r0 && true </dev/drbd1");
+    for verb in ["secondary", "down"] {
+        let output = lab.expect_status("drbd1", &format!("exec 3</dev/drbd1; drbdadm {verb} r0"), 11);
+        assert!(output.contains("/dev/drbd1"), "{output}");
+        assert_eq!(of_r0("drbd1", "role"), "Primary/Secondary\n".repeat(2), "{verb}");
+        assert_eq!(lab.inside("drbd1", "head -c 4 /dev/drbd0"), "zero");
+    }
+
+    // An open device cannot be demoted, but the other volume can.
     let held = lab.ssh("drbd1", "exec 3</dev/drbd0; drbdsetup secondary 0; drbdsetup secondary 1");
     assert!(held.stderr.contains("0: State change failed: (-12) Device is held open by someone"), "{held:?}");
     assert_eq!(of_r0("drbd1", "role"), "Primary/Secondary\nSecondary/Secondary\n");

@@ -64,6 +64,8 @@ impl Ports for SimPorts {
     fn disk_sizes(&mut self, _volume: u16) -> Option<DiskSizes> {
         Some(DiskSizes::of_one(self.disk_bytes.get()))
     }
+    fn disk_left_behind(&mut self, _volume: u16) {}
+
     fn drop_disk(&mut self, _volume: u16) {
         self.effects.push_back(Effect::DropDisk);
     }

@@ -14,10 +14,12 @@ use crate::event::{CommandId, FoundDisk, MetaBlock, MetaStep};
 use crate::jobs::Attacher;
 use crate::metadata::activity_log::ActivityLog;
 use crate::metadata::disk::{Backing, Disk};
+use crate::metadata::generations::descends_from;
 use crate::metadata::sizes::new_size;
 use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
 use crate::state::State;
+use crate::state::sync_handshake::Mismatch;
 
 /// `DRBD_AL_EXTENTS_MAX`. The limit exists because slot numbers have 16 bits.
 const AL_EXTENTS_MAX: u64 = 65534;
@@ -52,17 +54,59 @@ fn attach_size(found: &FoundDisk, options: &DiskOptions, device: &Device) -> Res
     Ok(size)
 }
 
+/// Whether the metadata of `found`, or what this node has seen while it had no disk, shows that there is newer data.
+fn is_outdated(found: &FoundDisk, device: &Device) -> bool {
+    let (flags, current) = (found.superblock.flags, found.superblock.uuids[0]);
+    // A Primary's applications need nothing that they have not seen.
+    let suffices = device.state().role == Role::Primary && device.exposed.is_covered_by(current);
+    let is_behind = device.uuid_exchange.is_superseded(current);
+    flags.has(MetaFlags::CONSISTENT) && (!flags.has(MetaFlags::WAS_UP_TO_DATE) || is_behind && !suffices)
+}
+
 /// Whether the peer has detached a disk that is newer than `found`, which would then pass for UpToDate because
 /// nothing is there to compare it with. With a Primary, the data that its applications have seen decides instead.
 fn is_behind_detached_peer(found: &FoundDisk, device: &Device) -> bool {
     let state = device.state();
-    let Some(peer) = device.uuid_exchange.peer() else { return false };
-    let own = found.superblock.uuids[0] & !1;
-    let is_ancestor = [peer.bitmap, peer.history[0], peer.history[1]].iter().any(|uuid| uuid & !1 == own);
+    let is_ancestor =
+        device.uuid_exchange.peer().is_some_and(|peer| descends_from(&peer, found.superblock.uuids[0]));
     (state.role, state.peer, state.pdsk) == (Role::Secondary, Role::Secondary, D::Diskless)
         && found.superblock.flags.has(MetaFlags::CONSISTENT)
-        && peer.current & !1 != own
-        && is_ancestor
+        && (is_ancestor || is_outdated(found, device))
+}
+
+impl Device {
+    /// Answers [`AttachOutcome`](crate::event::AdminCommand::AttachOutcome).
+    pub(super) fn attach_outcome(&self) -> Result<(), Refusal> {
+        let (code, detail) = match (self.state().disk, self.attach_mismatch) {
+            (D::Negotiating, _) => (
+                code::IN_TRANSIENT_STATE,
+                "the peer has not answered the comparison of the disks, so the outcome is unknown; `drbdadm dstate` \
+                 shows it. If the disk stays Negotiating, read the peer's log, and run `drbdadm detach --force`",
+            ),
+            (D::Diskless, Some(Mismatch::SplitBrain)) => (
+                code::STATE_NOT_ALLOWED,
+                "split brain: this disk and the peer's both have changes of their own, so it was detached again; \
+                 disconnect, attach it, and then connect one of the nodes with --discard-my-data",
+            ),
+            (D::Diskless, Some(Mismatch::Unrelated)) => (
+                code::STATE_NOT_ALLOWED,
+                "the disk's data is unrelated to the peer's, so it was detached again; check that it is the right \
+                 disk, and run create-md on it to have it overwritten",
+            ),
+            (D::Diskless, Some(Mismatch::Other)) => (
+                code::STATE_NOT_ALLOWED,
+                "no resync with the peer's disk is possible in these roles and disk states, so the disk was \
+                 detached again; remove the cause that the log names, and attach it again",
+            ),
+            (D::Diskless, None) => (
+                code::STATE_NOT_ALLOWED,
+                "the disk has failed, or lacks data that this Primary has served, so it was detached again; the log \
+                 says which. Repair the disk or demote this node, and attach it again",
+            ),
+            _ => return Ok(()),
+        };
+        Err(Refusal { code, detail: detail.to_owned() })
+    }
 }
 
 impl Attacher<'_> {
@@ -73,14 +117,17 @@ impl Attacher<'_> {
         if device.disk.is_some() || device.resize.is_active() {
             return self.ctx.reply(ticket, Err(refused(code::DISK_CONFIGURED)));
         }
-        let flags = found.superblock.flags;
+        let mut flags = found.superblock.flags;
+        if is_outdated(&found, device) {
+            flags = flags.without(MetaFlags::WAS_UP_TO_DATE);
+        }
         let size = match attach_size(&found, &options, device) {
             Ok(size) => size,
             Err(refusal) => return self.ctx.reply(ticket, Err(refusal)),
         };
         if is_behind_detached_peer(&found, device) {
-            let detail = "the peer's detached disk has newer data; attach that one first, or disconnect to use \
-                          this one without that data";
+            let detail = "the peer's detached disk has newer data; attach that one first. To use this one \
+                          without that data, disconnect, attach it, and run `primary --force`";
             return self
                 .ctx
                 .reply(ticket, Err(Refusal { code: code::DATA_NOT_CURRENT, detail: detail.to_owned() }));
@@ -134,7 +181,7 @@ impl Attacher<'_> {
         superblock.magic = Magic::V84_UNCLEAN;
         superblock.extension.is_erased_on_move = true;
         superblock.al_extents = u32::from(slots);
-        superblock.flags = superblock.flags.without(MetaFlags::AL_CLEAN).without(MetaFlags::FULL_SYNC);
+        superblock.flags = flags.without(MetaFlags::AL_CLEAN).without(MetaFlags::FULL_SYNC);
         let ring = found.layout.al_size().blocks() as u32;
         let fresh = activity_log.fresh_ring(ring);
         device.counters.al_writes += u64::from(ring);
@@ -149,6 +196,7 @@ impl Attacher<'_> {
         let block_bytes = device.block_bytes();
         device.disk =
             Some(Disk::new(backing, superblock, bitmap, activity_log, options, crashed_primary, decided));
+        device.attach_mismatch = None;
         device.warn_if_blocks_grew(self.ctx, block_bytes);
         device.set_fences(device.fencing() != DONT_CARE);
         let role = device.state().role;

@@ -1,6 +1,6 @@
 //! Dispatches administrative commands.
 
-use drbd_api::admin::ReplicationProtocol;
+use drbd_api::admin::{Refusal, ReplicationProtocol};
 use drbd_api::code;
 use drbd_format::names::{ConnectionState as C, Role};
 
@@ -11,8 +11,28 @@ use crate::admin::role_change::Promotion;
 use crate::connection::state::NetConfig;
 use crate::event::{AdminCommand, CommandId, Level};
 use crate::jobs::Commands;
+use crate::verify::commands::verify_error;
 
 impl Commands<'_> {
+    /// Checks the preconditions of the commands that cannot be undone. Any other command passes.
+    fn check(&mut self, command: &AdminCommand) -> Result<(), Refusal> {
+        match *command {
+            AdminCommand::Detach { volume } => self.detacher().check_giving_up(volume),
+            AdminCommand::Primary { volume, force } => self.roles().check_promotion(volume, force),
+            AdminCommand::Invalidate { volume } => {
+                self.resync_commands().invalidated_state(volume, C::StartingSyncT).map(drop)
+            }
+            AdminCommand::InvalidateRemote { volume } => {
+                self.resync_commands().invalidated_state(volume, C::StartingSyncS).map(drop)
+            }
+            AdminCommand::Verify { volume, .. } => {
+                let error_code = verify_error(self.connection, self.devices[volume].state(), C::VerifyS);
+                error_code.map_or(Ok(()), |error_code| Err(refused(error_code)))
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) fn run(&mut self, ticket: CommandId, command: AdminCommand) {
         if command.volume().is_some_and(|volume| !self.devices.contains(volume)) {
             // The volume was removed while the command waited.
@@ -22,7 +42,15 @@ impl Commands<'_> {
             AdminCommand::Attach { volume, disk, options } => {
                 self.attacher().attach(ticket, volume, *disk, options)
             }
-            AdminCommand::Detach { volume } => self.detacher().detach(ticket, volume),
+            AdminCommand::AttachOutcome { volume } => {
+                self.ctx.reply(ticket, self.devices[volume].attach_outcome().map(|()| Vec::new()))
+            }
+            AdminCommand::Check(command) => {
+                let outcome = self.check(&command);
+                self.ctx.reply(ticket, outcome.map(|()| Vec::new()));
+            }
+            AdminCommand::Detach { volume } => self.detacher().give_up_disk(ticket, volume),
+            AdminCommand::DetachForDown { volume } => self.detacher().detach(ticket, volume),
             AdminCommand::ForceDetach { volume } => self.detacher().force_detach(ticket, volume),
             AdminCommand::Resize { volume, resize_params } => {
                 self.resizer().resize(ticket, volume, resize_params)

@@ -5,6 +5,7 @@
 //!
 //! Upstream: `adm_detach` (drbd_nl.c), `request_detach`, `drbd_req_state` (drbd_state.c).
 
+use drbd_api::admin::Refusal;
 use drbd_api::code;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{Packet, StateWord};
@@ -24,6 +25,27 @@ const DISK_SHIFT: u32 = 9;
 const DISK_MASK: u32 = 15;
 
 impl Detacher<'_> {
+    /// Detaches a disk that may never return.
+    pub(super) fn give_up_disk(&mut self, ticket: CommandId, volume: u16) {
+        match self.check_giving_up(volume) {
+            Ok(()) => self.detach(ticket, volume),
+            Err(refusal) => self.ctx.reply(ticket, Err(refusal)),
+        }
+    }
+
+    pub(super) fn check_giving_up(&self, volume: u16) -> Result<(), Refusal> {
+        let device = &self.devices[volume];
+        let Some(disk) = &device.disk else { return Ok(()) };
+        self.check_detach(volume).map_err(refused)?;
+        if disk.superblock.extension.has_differences && device.state().disk > D::Inconsistent {
+            let detail = "a verify has found blocks that differ, and this disk may have the only sound copy; the log \
+                          names them. Make the node with the sound disk Primary, and disconnect and connect it. If \
+                          this disk is the damaged one, use `detach --force`";
+            return Err(Refusal { code: code::NO_UP_TO_DATE_DISK, detail: detail.to_owned() });
+        }
+        Ok(())
+    }
+
     pub(super) fn detach(&mut self, ticket: CommandId, volume: u16) {
         let device = &self.devices[volume];
         if device.disk.is_none() {
@@ -70,7 +92,11 @@ impl Detacher<'_> {
         let Self { devices, ctx, .. } = self;
         let device = &mut devices[volume];
         device.write_bitmap(ctx, DiskOpKind::BitmapPages);
+        let state = device.state();
         if let Some(disk) = &mut device.disk {
+            if state.pdsk == D::UpToDate && state.has_primary() {
+                disk.leave_behind();
+            }
             disk.mark_dirty();
         }
         self.metadata_writer().when_durable(volume, OnDurable::Detach { ticket });

@@ -1,5 +1,6 @@
 //! Promotion and demotion. Each volume has its own role. Upstream: `drbd_set_role` (drbd_nl.c).
 
+use drbd_api::admin::Refusal;
 use drbd_api::code;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::{Packet, StateWord};
@@ -40,7 +41,26 @@ impl RoleChanges {
     }
 }
 
+/// Whether `fence-peer` can remove the obstacle for which a promotion in state `os` is refused with `error_code`.
+fn needs_fencing(os: State, error_code: i32) -> bool {
+    error_code == code::PRIMARY_NOP || (error_code == code::NO_UP_TO_DATE_DISK && os.disk == D::Consistent)
+}
+
 impl Roles<'_> {
+    /// Refuses a promotion that neither `fence-peer` nor the retry against a Primary peer can make succeed.
+    pub(super) fn check_promotion(&self, volume: u16, force: bool) -> Result<(), Refusal> {
+        let os = self.devices[volume].state();
+        // The peer demotes one volume after the other, so it may be done when the promotion reaches this one.
+        let may_pass = |error_code| {
+            matches!(error_code, code::TWO_PRIMARIES | code::OTHER_VOLUME_PEER_PRIMARY)
+                || needs_fencing(os, error_code)
+        };
+        match self.as_primary(os, force, FenceResult::NotRun) {
+            Err(error_code) if os.role != Role::Primary && !may_pass(error_code) => Err(refused(error_code)),
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn promote(&mut self, promotion: Promotion) {
         let role = self.devices[promotion.volume].state().role;
         if role == Role::Primary {
@@ -78,10 +98,7 @@ impl Roles<'_> {
                 return;
             }
             Err(error_code) => {
-                let is_consistent = os.disk == D::Consistent;
-                let needs_fencing = error_code == code::PRIMARY_NOP
-                    || (error_code == code::NO_UP_TO_DATE_DISK && is_consistent);
-                if !needs_fencing || fenced != FenceResult::NotRun {
+                if !needs_fencing(os, error_code) || fenced != FenceResult::NotRun {
                     return self.ctx.reply(ticket, Err(refused(error_code)));
                 }
                 if !self.fencer().fence_for_promotion(promotion) {

@@ -58,6 +58,7 @@ pub struct Disk {
     discard_granularity_bytes: u32,
     pub(super) has_unlogged_extents: bool,
     crashed_primary: bool,
+    is_left_behind: bool,
     negotiated: D,
     pub sync: SuperblockSync,
     pub final_flush: FinalFlush,
@@ -91,6 +92,7 @@ impl Disk {
             discard_granularity_bytes: backing.discard_granularity_bytes,
             has_unlogged_extents: false,
             crashed_primary,
+            is_left_behind: false,
             negotiated,
             sync: SuperblockSync::dirty(),
             final_flush: FinalFlush::Done,
@@ -131,6 +133,23 @@ impl Disk {
     /// Forgets a crash as Primary. Allowed only once both disks are UpToDate.
     pub fn clear_crashed_primary(&mut self) {
         self.crashed_primary = false;
+    }
+
+    /// Whether this disk is being detached while a Primary continues on the peer's, so that its metadata must say
+    /// Outdated.
+    pub fn is_left_behind(&self) -> bool {
+        self.is_left_behind
+    }
+
+    pub fn leave_behind(&mut self) {
+        self.is_left_behind = true;
+    }
+
+    /// Records that a verify has found a block that differs from the peer's. The mark ends when no block is out of sync.
+    pub(crate) fn mark_differing(&mut self) {
+        if !std::mem::replace(&mut self.superblock.extension.has_differences, true) {
+            self.mark_dirty();
+        }
     }
 
     /// Forgets the bad sectors beyond the end of a device of `size_sectors`.

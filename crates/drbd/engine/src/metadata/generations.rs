@@ -138,6 +138,12 @@ impl Generations {
     }
 }
 
+/// Whether the peer's data is a later generation of the data with the current UUID `current`.
+pub fn descends_from(peer: &Uuids, current: u64) -> bool {
+    let is_it = |uuid: u64| uuid & !1 == current & !1;
+    !is_it(peer.current) && [peer.bitmap, peer.history[0], peer.history[1]].into_iter().any(is_it)
+}
+
 /// The result of comparing both nodes' UUIDs: the direction and extent of the resync.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Verdict {

@@ -45,6 +45,7 @@ impl Device {
         let before = disk.superblock.clone();
         disk.superblock.flags = flags;
         disk.superblock.extension.is_peer_inconsistent = is_peer_inconsistent;
+        disk.superblock.extension.has_differences &= disk.bitmap.count() != 0;
         disk.superblock.uuids = disk.uuids.0;
         if size != 0 {
             disk.superblock.la_size_sectors = size;

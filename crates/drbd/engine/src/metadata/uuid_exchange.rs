@@ -1,8 +1,10 @@
 //! [`UuidExchange`]: what the two nodes have told each other about their data generations.
 
+use drbd_format::names::DiskState as D;
 use drbd_format::wire::Uuids;
 
-use crate::metadata::generations::{Generations, UuidCompareInput, Verdict, compare};
+use crate::metadata::generations::{Generations, UuidCompareInput, Verdict, compare, descends_from};
+use crate::state::State;
 
 /// The peer's UUIDs, and the figures that this node sent with its own.
 ///
@@ -11,6 +13,10 @@ use crate::metadata::generations::{Generations, UuidCompareInput, Verdict, compa
 pub struct UuidExchange {
     /// The UUIDs that the peer sent last on this connection (`p_uuid`).
     peer: Option<Uuids>,
+    /// The UUIDs that the peer's UpToDate disk had last while this node had none. They outlast the connection.
+    sole_disk: Option<Uuids>,
+    /// A Primary has used that disk. A peer that is promoted starts a generation without sending its UUIDs.
+    is_sole_disk_written: bool,
     /// The peer's UUIDs arrived after the local disk was attached.
     is_since_attach: bool,
     /// The out-of-sync block count last sent to the peer (`comm_bm_set`).
@@ -38,6 +44,25 @@ impl UuidExchange {
     pub fn received(&mut self, uuids: Uuids) {
         self.peer = Some(uuids);
         self.is_since_attach = true;
+    }
+
+    /// Remembers how far the data has moved on without a local disk. Must follow each change of the state or of the
+    /// peer's UUIDs.
+    pub fn follow(&mut self, state: State) {
+        if state.relies_on_peer_disk() {
+            self.sole_disk = self.peer.or(self.sole_disk);
+            self.is_sole_disk_written |= state.has_primary();
+        } else if state.disk == D::UpToDate {
+            self.sole_disk = None;
+            self.is_sole_disk_written = false;
+        }
+    }
+
+    /// Whether the peer has continued from the generation `current` while this node had no disk.
+    pub fn is_superseded(&self, current: u64) -> bool {
+        self.sole_disk.is_some_and(|peer| {
+            descends_from(&peer, current) || self.is_sole_disk_written && peer.current & !1 == current & !1
+        })
     }
 
     pub fn sent(&mut self, uuids: &Uuids) {

@@ -51,12 +51,11 @@ impl ResyncCommands<'_> {
         self.transitions().apply(volume, State { aftr_isp: waits, ..state });
     }
 
-    /// Handles `invalidate` (`side` is `StartingSyncT`) and `invalidate-remote` (`StartingSyncS`). A
-    /// connected node asks the peer. A StandAlone node marks everything out of sync for the next connection.
-    pub(crate) fn invalidate(&mut self, ticket: CommandId, volume: u16, side: C) {
+    /// Returns the state that [`Self::invalidate`] asks for, or the reason to refuse it.
+    pub(crate) fn invalidated_state(&self, volume: u16, side: C) -> Result<State, Refusal> {
         let device = &self.devices[volume];
         if device.disk.is_none() {
-            return self.ctx.reply(ticket, Err(refused(code::NO_DISK)));
+            return Err(refused(code::NO_DISK));
         }
         let os = device.state();
         let alone = os.conn == C::StandAlone;
@@ -66,25 +65,29 @@ impl ResyncCommands<'_> {
             _ => State { conn: side, ..os },
         };
         if !alone && os.conn < C::Connected {
-            return self.ctx.reply(ticket, Err(refused(code::NEED_CONNECTION)));
+            return Err(refused(code::NEED_CONNECTION));
         }
         if alone && ns.disk < os.disk && device.was_peer_inconsistent() {
             let detail = "the peer's disk was Inconsistent when it was last seen, so this is the only whole copy; \
                           to discard it anyway, detach it and run create-md";
-            return self
-                .ctx
-                .reply(ticket, Err(Refusal { code: code::NO_UP_TO_DATE_DISK, detail: detail.to_owned() }));
+            return Err(Refusal { code: code::NO_UP_TO_DATE_DISK, detail: detail.to_owned() });
         }
         if let Some(error_code) = os.full_resync_error(side) {
             let detail = format!("this node's disk is {}, the peer's is {}", os.disk, os.pdsk);
-            return self.ctx.reply(ticket, Err(Refusal { code: error_code, detail }));
+            return Err(Refusal { code: error_code, detail });
         }
         let primaries = self.devices.primaries(self.connection);
-        if let Err(error_code) =
-            os.check(State::sanitized(ns), primaries, self.connection.is_exchanging_state())
-        {
-            return self.ctx.reply(ticket, Err(refused(error_code)));
-        }
+        os.check(State::sanitized(ns), primaries, self.connection.is_exchanging_state()).map_err(refused)?;
+        Ok(ns)
+    }
+
+    /// Handles `invalidate` (`side` is `StartingSyncT`) and `invalidate-remote` (`StartingSyncS`). A
+    /// connected node asks the peer. A StandAlone node marks everything out of sync for the next connection.
+    pub(crate) fn invalidate(&mut self, ticket: CommandId, volume: u16, side: C) {
+        let ns = match self.invalidated_state(volume, side) {
+            Ok(ns) => ns,
+            Err(refusal) => return self.ctx.reply(ticket, Err(refusal)),
+        };
         if ns.conn == side {
             return self.request_full_resync(ticket, volume, side);
         }

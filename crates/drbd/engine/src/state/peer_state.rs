@@ -63,6 +63,7 @@ impl StateExchange<'_> {
             && device.disk.as_ref().is_some_and(|d| d.uuids.current() == JUST_CREATED);
         // After a skipped initial sync, neither disk has a bitmap UUID.
         device.uuid_exchange.received(if skip { Uuids { bitmap: 0, ..uuids } } else { uuids });
+        device.uuid_exchange.follow(device.state());
         let holds_our_data = !matches!(device.state().pdsk, D::Inconsistent | D::Outdated);
         if diskless_primary && holds_our_data {
             device.exposed.follow_peer(uuids.current);
@@ -163,6 +164,18 @@ impl StateExchange<'_> {
             // replicating until the next state arrives.
             peer_disk = D::UpToDate;
         }
+        if os.conn < C::Connected
+            && os.disk == D::Outdated
+            && peer_disk <= D::Failed
+            && word.role() != Role::Primary
+        {
+            // A connection would make the disk UpToDate, although nothing was compared. (Upstream allows that.) A
+            // diskless Primary checks the UUID itself.
+            let text = "Aborting Connect, this disk is Outdated and the peer has none; attach the peer's disk and \
+                        connect, or give up its data with `primary --force`";
+            self.ctx.log(Level::Error, text);
+            return self.teardown().go_standalone();
+        }
         let mut ns = os;
         if ns.conn == C::WFReportParams {
             ns.conn = C::Connected;
@@ -197,17 +210,18 @@ impl StateExchange<'_> {
             && os.disk >= D::Negotiating;
         if comparable && compare_now {
             match self.sync_handshake().run(volume, word.role(), peer_disk) {
-                Some(conn) => {
+                Ok(conn) => {
                     ns.conn = conn;
                     if conn == C::WFBitMapS {
                         self.leave_replaced_disk_behind(volume, word.role());
                     }
                 }
-                None if os.disk == D::Negotiating => {
+                Err(mismatch) if os.disk == D::Negotiating => {
+                    self.devices[volume].attach_mismatch = Some(mismatch);
                     self.ctx.info("the disk's data cannot be reconciled with the peer's; detaching");
                     return self.disk_failures().drop_disk(volume);
                 }
-                None if word.disk() == D::Negotiating => {
+                Err(_) if word.disk() == D::Negotiating => {
                     self.ctx.log(Level::Error, "Disk attach process on the peer node was aborted.");
                     peer_disk = D::Diskless;
                     // The peer reaches the same result and detaches once it has these packets. (An upstream
@@ -218,10 +232,10 @@ impl StateExchange<'_> {
                     device.send_state(ctx, connection);
                 }
                 // After a dry run, the peer will connect again for real.
-                None if self.connection.handshake.is_peer_tentative() => {
+                Err(_) if self.connection.handshake.is_peer_tentative() => {
                     return self.teardown().lose_connection(C::ProtocolError);
                 }
-                None => return self.connection.fail_handshake(self.ctx.now),
+                Err(_) => return self.connection.fail_handshake(self.ctx.now),
             }
         }
         ns.peer = word.role();

@@ -13,6 +13,15 @@ use crate::handlers::Handler;
 use crate::metadata::generations::{Generations, UuidCompareInput, Verdict};
 use crate::state::split_brain::{SplitBrainInput, is_primary_victim, policy, recover};
 
+/// Why a comparison of two disks keeps them from being mirrored.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Mismatch {
+    SplitBrain,
+    Unrelated,
+    /// The log has the reason.
+    Other,
+}
+
 /// Returns `options` with all `after-sb` policies set to `disconnect`.
 fn without_policies(options: &NetOptions) -> NetOptions {
     NetOptions { after_sb_0pri: 0, after_sb_1pri: 0, after_sb_2pri: 0, ..options.clone() }
@@ -61,9 +70,8 @@ pub(crate) struct SyncHandshake<'a> {
 }
 
 impl SyncHandshake<'_> {
-    /// Compares the UUIDs and runs the handlers that the result calls for. Returns the next connection state,
-    /// or `None` if the nodes must not connect.
-    pub(super) fn run(&mut self, volume: u16, peer_role: Role, peer_disk: D) -> Option<C> {
+    /// Compares the UUIDs and runs the handlers that the result calls for. Returns the next connection state.
+    pub(super) fn run(&mut self, volume: u16, peer_role: Role, peer_disk: D) -> Result<C, Mismatch> {
         let mut calls = Vec::new();
         let conn = self.compare_data(volume, peer_role, peer_disk, &mut calls);
         for handler in calls {
@@ -73,18 +81,18 @@ impl SyncHandshake<'_> {
     }
 
     /// Compares the local UUIDs with the peer's, and appends the handlers that the result calls for to
-    /// `calls`. Returns the next connection state, or `None` if the nodes must not connect.
+    /// `calls`. Returns the next connection state.
     fn compare_data(
         &mut self,
         volume: u16,
         peer_role: Role,
         peer_disk: D,
         calls: &mut Vec<Handler>,
-    ) -> Option<C> {
+    ) -> Result<C, Mismatch> {
         let Self { devices, ctx, connection, .. } = self;
         let device = &mut devices[volume];
         let state = device.state();
-        let disk = device.disk.as_mut()?;
+        let disk = device.disk.as_mut().ok_or(Mismatch::Other)?;
         let own_disk = if state.disk == D::Negotiating { disk.negotiated() } else { state.disk };
         let discard = connection.connect_params().discard_my_data;
         let input = UuidCompareInput {
@@ -97,7 +105,8 @@ impl SyncHandshake<'_> {
             resolves_conflicts: connection.sockets.resolves_conflicts(),
         };
         let before = disk.uuids;
-        let (mut verdict, rule, peer) = device.uuid_exchange.compare_with(&mut disk.uuids, input)?;
+        let (mut verdict, rule, peer) =
+            device.uuid_exchange.compare_with(&mut disk.uuids, input).ok_or(Mismatch::Other)?;
         if disk.uuids != before {
             disk.mark_dirty();
         }
@@ -111,7 +120,7 @@ impl SyncHandshake<'_> {
         ctx.info(format_args!("uuid_compare()={verdict:?} by rule {rule}"));
         if matches!(verdict, Verdict::Unrelated) {
             ctx.log(Level::Error, "Unrelated data, aborting!");
-            return None;
+            return Err(Mismatch::Unrelated);
         }
         if let Verdict::NeedsNewerPeer { protocol, features } = verdict {
             let features =
@@ -122,7 +131,7 @@ impl SyncHandshake<'_> {
                     "To resolve this both sides have to support at least protocol {protocol}{features}"
                 ),
             );
-            return None;
+            return Err(Mismatch::Other);
         }
         let one_inconsistent = (own_disk == D::Inconsistent && peer_disk > D::Inconsistent)
             || (peer_disk == D::Inconsistent && own_disk > D::Inconsistent);
@@ -160,7 +169,7 @@ impl SyncHandshake<'_> {
             let Some(solution) = resolve_split_brain(ctx, options, verdict, sides, discard, peer_discards)
             else {
                 calls.push(Handler::SplitBrain);
-                return None;
+                return Err(Mismatch::SplitBrain);
             };
             verdict = solution;
         }
@@ -168,7 +177,7 @@ impl SyncHandshake<'_> {
         let target = matches!(verdict, Verdict::Target | Verdict::TargetFull);
         if source && own_disk <= D::Inconsistent {
             ctx.log(Level::Error, "I shall become SyncSource, but I am inconsistent!");
-            return None;
+            return Err(Mismatch::Other);
         }
         if target && state.role == Role::Primary && state.disk >= D::Consistent {
             if connection.options().rr_conflict == policy::CALL_HELPER {
@@ -176,7 +185,7 @@ impl SyncHandshake<'_> {
             }
             if connection.options().rr_conflict != policy::VIOLENTLY {
                 ctx.log(Level::Error, "I shall become SyncTarget, but I am primary!");
-                return None;
+                return Err(Mismatch::Other);
             }
             ctx.log(Level::Warning, "Becoming SyncTarget, violating the stable-data assumption");
         }
@@ -191,7 +200,7 @@ impl SyncHandshake<'_> {
             } else {
                 ctx.info("dry-run connect: No resync, would become Connected immediately.");
             }
-            return None;
+            return Err(Mismatch::Other);
         }
         if is_full {
             ctx.info("Writing the whole bitmap, full sync required after drbd_sync_handshake.");
@@ -201,7 +210,7 @@ impl SyncHandshake<'_> {
             let bits = disk.bitmap.count();
             ctx.info(format_args!("No resync, but {bits} bits in bitmap!"));
         }
-        Some(match (source, target) {
+        Ok(match (source, target) {
             (true, _) => C::WFBitMapS,
             (_, true) => C::WFBitMapT,
             _ => C::Connected,

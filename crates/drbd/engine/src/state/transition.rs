@@ -5,7 +5,7 @@ use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 
 use crate::context::Context;
 use crate::device::Device;
-use crate::event::Level;
+use crate::event::{Action, Level};
 use crate::handlers::Handler;
 use crate::jobs::Transitions;
 use crate::state::State;
@@ -117,8 +117,12 @@ impl Transitions<'_> {
         {
             device.exposed.disk_became_consistent(disk.uuids.current());
         }
-        if ns.disk == D::Diskless && ns.conn >= C::Connected && ns.pdsk == D::UpToDate {
+        device.uuid_exchange.follow(ns);
+        if ns.relies_on_peer_disk() {
             device.exposed.peer_serves_io();
+            if !os.relies_on_peer_disk() {
+                self.ctx.out.push(Action::DiskLeftBehind { volume });
+            }
         }
         if ns.disk < D::UpToDate && ns.pdsk == D::UpToDate {
             // Such a write may be withheld until a resync from the peer has undone it.
@@ -188,7 +192,7 @@ impl Transitions<'_> {
         let device = &self.devices[volume];
         let Some(disk) = &device.disk else { return };
         let alone = disk.uuids.needs_new_generation() && ns.disk >= D::UpToDate;
-        let has_primary = ns.role == Role::Primary || ns.peer == Role::Primary;
+        let has_primary = ns.has_primary();
         // Another Primary may keep writing whatever its disk state is here: it may never have learned that it
         // was to become a sync target. (Upstream relies on the disk state, and mistakes a split brain for an
         // old copy.)

@@ -64,8 +64,9 @@ impl Device {
     /// Records the result for a block. A differing block is marked out of sync, and adjacent ones are logged
     /// together (`drbd_ov_out_of_sync_found`, `ov_out_of_sync_print`).
     pub(crate) fn record_comparison(&mut self, ctx: &mut Context, range: SectorRange, is_equal: bool) {
-        if !is_equal {
-            self.set_out_of_sync(range);
+        if !is_equal && let Some(disk) = &mut self.disk {
+            disk.bitmap.set_range(range);
+            disk.mark_differing();
         }
         let run: Option<SectorRange> =
             self.verify.running.as_mut().and_then(|verify| verify.record_result(range, is_equal));

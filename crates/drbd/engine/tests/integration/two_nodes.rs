@@ -3,6 +3,7 @@
 mod attach;
 mod bad_sectors;
 mod congestion;
+mod differences;
 mod discards;
 mod durable;
 mod epochs;
@@ -10,6 +11,7 @@ use crate::fresh_disk;
 mod handshake;
 mod hostile;
 mod last_copy;
+mod left_behind;
 mod less_durable;
 mod losses;
 mod pair;

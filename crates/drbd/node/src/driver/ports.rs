@@ -111,6 +111,9 @@ pub trait Ports {
     fn disk_sizes(&mut self, volume: u16) -> Option<DiskSizes>;
     /// Closes the volume's devices once their operations in flight have completed.
     fn drop_disk(&mut self, volume: u16);
+
+    /// Records that a restart must not attach the volume's last disk again.
+    fn disk_left_behind(&mut self, volume: u16);
     /// Starts accepting connections from `peer` on `local`.
     fn listen(&mut self, local: SocketAddr, peer: SocketAddr, sockets: SocketOptions);
     /// Closes the listening socket.

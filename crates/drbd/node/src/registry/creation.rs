@@ -36,9 +36,10 @@ impl Registry {
     /// Starts the thread of a resource and applies its resource options.
     pub(super) fn start(&self, record: ResourceRecord) -> Result<ResourceEntry, Refusal> {
         let thread =
-            ResourceThread::spawn(&record.name, Arc::clone(&self.resync_groups)).map_err(|error| {
-                refused(code::NO_MEMORY, format_args!("cannot start the resource's thread: {error}"))
-            })?;
+            ResourceThread::spawn(&record.name, Arc::clone(&self.resync_groups), Arc::clone(&self.handover))
+                .map_err(|error| {
+                    refused(code::NO_MEMORY, format_args!("cannot start the resource's thread: {error}"))
+                })?;
         execute(&thread, AdminCommand::ResourceOptions(record.options.clone()), None)
             .inspect_err(|_| thread.stop())?;
         thread.send(resource_thread::ThreadCommand::SetEventLog(Arc::clone(&self.event_log)));

@@ -1,6 +1,9 @@
 //! The commands that attach, detach, resize and configure backing devices.
 
+use std::time::{Duration, Instant};
+
 use drbd_api::admin::{Command, DiskOptions, ResizeParams};
+use drbd_api::code::IN_TRANSIENT_STATE;
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::{DiskState, Role};
 
@@ -8,6 +11,11 @@ use super::{Registry, code, execute, refused};
 use crate::backing;
 use crate::resource_thread::{self, Outcome, ThreadHandle};
 use crate::restart;
+
+/// How long an attach waits for the comparison with the peer's disk. By default a silent peer is dropped sooner.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(30);
+
+const COMPARISON_POLL: Duration = Duration::from_millis(10);
 
 impl Registry {
     pub(super) fn disk_options(&self, minor: u32, options: DiskOptions) -> Outcome {
@@ -35,6 +43,34 @@ impl Registry {
         }
         self.handover.store_resource(&config.record);
         Ok(outcome)
+    }
+
+    /// Attaches a disk, and succeeds only if the comparison with the peer's lets it stay. The wait does not hold the
+    /// resource's lock, so that a `disconnect` can end it.
+    pub(super) fn attach_and_compare(&self, minor: u32, command: Command) -> Outcome {
+        let warnings = self.attach(minor, command)?;
+        let (entry, volume) = self.find_minor(minor)?;
+        let began = Instant::now();
+        let refusal = loop {
+            match execute(&entry.thread, AdminCommand::AttachOutcome { volume }, None) {
+                Ok(_) => return Ok(warnings),
+                Err(refusal)
+                    if refusal.code == IN_TRANSIENT_STATE && began.elapsed() < COMPARISON_TIMEOUT =>
+                {
+                    std::thread::sleep(COMPARISON_POLL)
+                }
+                Err(refusal) => break refusal,
+            }
+        };
+        // The next worker must not repeat an attach that was refused.
+        let mut config = entry.config.lock();
+        if !has_disk(&entry.thread, volume)
+            && let Some((_, attach)) = config.record.minors.get_mut(&minor)
+        {
+            *attach = None;
+            self.handover.store_resource(&config.record);
+        }
+        Err(refusal)
     }
 
     pub(super) fn attach(&self, minor: u32, command: Command) -> Outcome {

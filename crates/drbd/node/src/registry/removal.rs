@@ -1,5 +1,7 @@
 //! The `down`, `del-minor` and `del-resource` commands.
 
+use std::collections::BTreeSet;
+
 use drbd_api::admin::StateChange;
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::ConnectionState;
@@ -19,14 +21,12 @@ impl Registry {
         {
             let mut config = entry.config.lock();
             let minors: Vec<u32> = config.record.minors.keys().copied().collect();
-            for &minor in &minors {
-                self.demote(entry, &mut config, minor)?;
-            }
+            self.demote_all(entry, &mut config)?;
             execute(&entry.thread, AdminCommand::Disconnect { force: false }, None)
                 .or_else(|_| execute(&entry.thread, AdminCommand::Disconnect { force: true }, None))?;
             let volumes: Vec<u16> = config.record.minors.values().map(|(volume, _)| *volume).collect();
             for volume in volumes {
-                execute(&entry.thread, AdminCommand::Detach { volume }, None)?;
+                execute(&entry.thread, AdminCommand::DetachForDown { volume }, None)?;
             }
             for minor in minors {
                 self.remove_standby(&entry.thread, &mut config, minor);
@@ -91,6 +91,7 @@ impl Registry {
     fn unregister(&self, resource: &str) {
         self.handover.remove(&format!("resource/{resource}"));
         self.handover.store_lease_required(resource, false);
+        self.handover.store_left_behind(resource, &BTreeSet::new());
         let removed =
             self.minors.lock().extract_if(.., |_, (owner, _)| owner == resource).collect::<Vec<_>>();
         removed.into_iter().for_each(|(minor, _)| self.resync_groups.unregister(minor));

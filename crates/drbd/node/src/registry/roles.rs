@@ -46,6 +46,13 @@ impl Registry {
         self.demote(&entry, &mut config, minor)
     }
 
+    pub(super) fn secondary_all(&self, resource: &str) -> Outcome {
+        let entry = self.find_resource(resource)?;
+        entry.recovery.wait_until_done();
+        let minors: Vec<u32> = entry.config.lock().record.minors.keys().copied().collect();
+        self.keeping_standby(&minors, || self.demote_all(&entry, &mut entry.config.lock()))
+    }
+
     /// Makes I/O on all devices of the minor's resource fail instead of waiting, so that their users can
     /// close them.
     pub(super) fn give_up(&self, minor: u32) -> Outcome {
@@ -59,19 +66,43 @@ impl Registry {
 
     /// Makes a DRBD minor Secondary, after closing the block device and NBD socket that give access
     /// to it. If the role change is refused, they are reopened.
-    pub(super) fn demote(&self, entry: &ResourceEntry, config: &mut ResourceConfig, minor: u32) -> Outcome {
+    fn demote(&self, entry: &ResourceEntry, config: &mut ResourceConfig, minor: u32) -> Outcome {
         let Some(&(volume, _)) = config.record.minors.get(&minor) else { return Ok(Vec::new()) };
         self.close_frontends(entry, config, minor, volume)?;
         let outcome = execute(&entry.thread, AdminCommand::Secondary { volume }, None);
         if outcome.is_ok() {
             config.record.primaries.remove(&minor);
             self.handover.store_resource(&config.record);
-        } else if !config.standby.contains_key(&minor)
-            && let Err(error) = self.open_frontends(&entry.thread, config, minor)
-        {
-            tracing::error!(error = error.to_string(), "cannot reopen the device after a refused demotion");
+        } else {
+            self.reopen_frontends(&entry.thread, config);
         }
         outcome
+    }
+
+    /// Makes all minors Secondary. All frontends are closed first, so that a device in use leaves every role as it is.
+    pub(super) fn demote_all(&self, entry: &ResourceEntry, config: &mut ResourceConfig) -> Outcome {
+        let volumes: Vec<(u32, u16)> =
+            config.record.minors.iter().map(|(&minor, &(volume, _))| (minor, volume)).collect();
+        for &(minor, volume) in &volumes {
+            self.close_frontends(entry, config, minor, volume)
+                .inspect_err(|_| self.reopen_frontends(&entry.thread, config))?;
+        }
+        for (minor, _) in volumes {
+            self.demote(entry, config, minor)?;
+        }
+        Ok(Vec::new())
+    }
+
+    /// Gives every Primary minor its frontends back after a refusal.
+    fn reopen_frontends(&self, thread: &ThreadHandle, config: &mut ResourceConfig) {
+        for minor in config.record.primaries.clone() {
+            if let Err(error) = self.open_frontends(thread, config, minor) {
+                tracing::error!(
+                    error = error.to_string(),
+                    "cannot reopen the device after a refused demotion"
+                );
+            }
+        }
     }
 
     /// Creates the block device and NBD socket that give access to a Primary DRBD minor, unless

@@ -74,6 +74,10 @@ impl Ports for SystemPorts {
         self.disks.remove(&volume);
     }
 
+    fn disk_left_behind(&mut self, volume: u16) {
+        self.left_behind.set(volume, true);
+    }
+
     fn listen(&mut self, local: SocketAddr, peer: SocketAddr, sockets: SocketOptions) {
         self.listening = Some((local, peer, sockets));
     }
@@ -147,10 +151,13 @@ impl Ports for SystemPorts {
     }
 
     fn complete_command(&mut self, ticket: CommandId, outcome: Outcome) {
-        if let Some(volume) = self.attaching.remove(&ticket)
-            && outcome.is_err()
-        {
-            self.disks.remove(&volume);
+        if let Some(volume) = self.attaching.remove(&ticket) {
+            if outcome.is_err() {
+                self.disks.remove(&volume);
+            } else if self.disks.contains_key(&volume) {
+                // The attach has recorded in the superblock whether the disk is Outdated.
+                self.left_behind.set(volume, false);
+            }
         }
         if let Some(reply) = self.pending_commands.remove(&ticket) {
             // The requesting thread may have stopped waiting.

@@ -59,7 +59,8 @@ impl Daemon {
     }
 
     fn start_with(disk: Option<File>) -> Self {
-        let handle = ResourceThread::spawn("r0", Arc::default()).expect("a thread and an io_uring");
+        let handle =
+            ResourceThread::spawn("r0", Arc::default(), Arc::default()).expect("a thread and an io_uring");
         assert_eq!(
             handle.request(|reply| ThreadCommand::AddVolume { volume: 0, minor: 0, reply }),
             Some(true)

@@ -1,5 +1,6 @@
 //! Executes drbdadm's steps, through the daemon's control socket or directly on the meta-data.
 
+mod all_volumes;
 mod change;
 mod meta_data;
 mod queries;
@@ -85,35 +86,13 @@ impl<'a> Executor<'a> {
                 worst = worst.max(self.become_primary(&steps));
                 continue;
             }
-            for (at, step) in steps.iter().enumerate() {
-                let status = self.step(step);
-                if status != 0 {
-                    self.name_completed(&steps[..at]);
-                }
-                worst = worst.max(status);
-                if status >= EXIT_FATAL {
-                    return Ok(status);
-                }
-                if status != 0 {
-                    break;
-                }
+            let status = self.run_on_all_volumes(&steps);
+            if status >= EXIT_FATAL {
+                return Ok(status);
             }
+            worst = worst.max(status);
         }
         Ok(worst)
-    }
-
-    /// Names the changes that were made before a step failed, because a command on several volumes is one call for
-    /// each of them.
-    fn name_completed(&self, steps: &[Step<'_>]) {
-        let is_query = |step: &Step<'_>| {
-            matches!(
-                step,
-                Step::State(..) | Step::Status(_) | Step::WaitConnect(_) | Step::Meta(_, "dump-md", _)
-            )
-        };
-        for step in steps.iter().filter(|step| !is_query(step)) {
-            eprintln!("Command '{}' had succeeded before, and is not undone", step.line(self.node));
-        }
     }
 
     /// The daemon's status of `resource`, or `None` if it is not up. Starts the daemon if necessary.
@@ -162,17 +141,25 @@ impl<'a> Executor<'a> {
         if self.cli.dry_run {
             return 0;
         }
-        let status = self.execute(step).unwrap_or_else(|error| {
-            // On this connection, a late reply would be taken for the next command's.
-            self.session = None;
-            self.is_session_tried = false;
-            report(&error)
-        });
+        let outcome = self.execute(step);
+        self.conclude(step, outcome)
+    }
+
+    /// Returns the exit status for the outcome of a step, and names the step if it has failed.
+    fn conclude(&mut self, step: &Step<'_>, outcome: Result<u8, SessionError>) -> u8 {
+        let status = outcome.unwrap_or_else(|error| self.abandon_session(&error));
         if status != 0 {
-            eprintln!("Command '{line}' terminated with exit code {status}");
+            eprintln!("Command '{}' terminated with exit code {status}", step.line(self.node));
             hint::print(step, status);
         }
         status
+    }
+
+    /// Reports `error` and closes the connection, on which a late reply would be taken for the next command's.
+    fn abandon_session(&mut self, error: &SessionError) -> u8 {
+        self.session = None;
+        self.is_session_tried = false;
+        report(error)
     }
 
     fn execute(&mut self, step: &Step<'_>) -> Result<u8, SessionError> {
@@ -211,11 +198,7 @@ impl<'a> Executor<'a> {
             }
             // `down` succeeds for a resource that is not up.
             Err(refusal) if refusal.code == RESOURCE_NOT_KNOWN && matches!(step, Step::Down(_)) => Ok(0),
-            Err(refusal) => {
-                let (text, status) = refusal::explain(&step.object(), &refusal);
-                eprint!("{text}");
-                Ok(status)
-            }
+            Err(refusal) => Ok(print_refusal(&step.object(), &refusal)),
         }
     }
 
@@ -255,7 +238,12 @@ pub fn report(error: &SessionError) -> u8 {
 /// the exit status.
 pub fn no_connection() -> u8 {
     let refusal = Refusal { code: INVALID_REQUEST, detail: "unknown connection".into() };
-    let (text, status) = refusal::explain("??", &refusal);
+    print_refusal("??", &refusal)
+}
+
+/// Prints the refusal of a command on `object`, and returns the exit status.
+fn print_refusal(object: &str, refusal: &Refusal) -> u8 {
+    let (text, status) = refusal::explain(object, refusal);
     eprint!("{text}");
     status
 }
@@ -265,9 +253,7 @@ fn not_configured(step: &Step<'_>) -> u8 {
     let object = step.object();
     let code = if object.parse::<u32>().is_ok() { MINOR_INVALID } else { RESOURCE_NOT_KNOWN };
     let detail = if code == MINOR_INVALID { "unknown minor" } else { "unknown resource" };
-    let (text, status) = refusal::explain(&object, &Refusal { code, detail: detail.into() });
-    eprint!("{text}");
-    status
+    print_refusal(&object, &Refusal { code, detail: detail.into() })
 }
 
 /// Converts one step of a drbdadm command (the equivalent of one drbdsetup call) to a request for the DRBD

@@ -173,8 +173,17 @@ pub fn invalidate(disk: &MetaDisk) -> Result<(), Failed> {
 /// Like [`invalidate`], but spares the only whole copy, as the daemon does for an attached disk.
 ///
 /// # Errors
-/// If the peer's disk was last seen Inconsistent and this one is not (status 17), or as for [`invalidate`].
+/// As for [`ensure_other_copy`] and [`invalidate`].
 pub fn invalidate_unless_only_copy(disk: &MetaDisk) -> Result<(), Failed> {
+    ensure_other_copy(disk)?;
+    invalidate(disk)
+}
+
+/// Checks that the disk is not known to be the only whole copy.
+///
+/// # Errors
+/// If the peer's disk was last seen Inconsistent and this one is not (status 17), or there is no valid meta-data.
+pub fn ensure_other_copy(disk: &MetaDisk) -> Result<(), Failed> {
     let (block, _) = found(disk)?;
     if block.flags.has(MetaFlags::CONSISTENT) && block.extension.is_peer_inconsistent {
         eprintln!(
@@ -183,7 +192,7 @@ pub fn invalidate_unless_only_copy(disk: &MetaDisk) -> Result<(), Failed> {
         );
         return Err(Failed { status: 17 });
     }
-    invalidate(disk)
+    Ok(())
 }
 
 /// Erases the superblock after confirmation, which invalidates the meta-data.

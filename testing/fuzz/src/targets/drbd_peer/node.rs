@@ -87,6 +87,8 @@ impl Ports for World {
         Some(DiskSizes::of_one(DISK_BYTES))
     }
     fn drop_disk(&mut self, _volume: u16) {}
+
+    fn disk_left_behind(&mut self, _volume: u16) {}
     fn listen(&mut self, _local: SocketAddr, _peer: SocketAddr, _sockets: SocketOptions) {}
     fn stop_listening(&mut self) {}
     fn connect(&mut self, _local: SocketAddr, _peer: SocketAddr, _sockets: SocketOptions) {}

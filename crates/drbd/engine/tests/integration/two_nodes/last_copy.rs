@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 
-use drbd_api::admin::{ConnectParams, DiskOptions, ResizeParams};
+use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions, ReplicationProtocol, ResizeParams};
 use drbd_api::code;
-use drbd_engine::event::{AdminCommand, Event};
+use drbd_engine::event::{AdminCommand, Event, IoRequest};
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{Packet, StateWord};
+use units::SectorRange;
 
 use crate::two_nodes::bad_sectors::last_superblock;
 use crate::two_nodes::fresh_disk::fresh_disk;
@@ -169,7 +170,10 @@ fn a_split_brain_at_an_attach_is_no_disk_failure() {
     assert_eq!(pair.run_command(1, AdminCommand::Detach { volume: 0 }), 0);
     pair.settle_all();
     pair.attach_generation(1, [0x77aa_0000, common, 0, 0]);
+    let outcome = |pair: &mut Pair| pair.run_command(1, AdminCommand::AttachOutcome { volume: 0 });
+    assert_eq!(outcome(&mut pair), code::IN_TRANSIENT_STATE);
     pair.until_holds(|pair| pair.state(1).1 == D::Diskless);
+    assert_eq!(outcome(&mut pair), code::STATE_NOT_ALLOWED);
     let is_logged = |text: &str| pair.log.iter().any(|line| line.contains(text));
     assert!(is_logged("Split-Brain detected") && !is_logged("local IO failed"), "{:#?}", pair.log);
 }
@@ -193,4 +197,31 @@ fn a_size_beyond_the_disk_is_refused() {
     let size_sectors = fresh_disk(DISK_BYTES).layout.usable_sectors + 8;
     let resize_params = ResizeParams { size_sectors, ..ResizeParams::default() };
     assert_eq!(pair.run_command(0, AdminCommand::Resize { volume: 0, resize_params }), code::DISK_TOO_SMALL);
+}
+
+/// The peer has confirmed the receipt, but its error arrives while the Primary's own disk is still writing.
+#[test]
+fn protocol_b_fails_a_write_that_is_known_to_have_missed_the_only_good_disk() {
+    let mut pair = Pair::of(1, 1, &NetOptions { protocol: ReplicationProtocol::B, ..net_options() });
+    pair.is_reliable = true;
+    pair.until((C::Connected, D::Inconsistent, D::Inconsistent));
+    for command in [
+        AdminCommand::NewCurrentUuid { volume: 0, clear_bitmap: true },
+        AdminCommand::Primary { volume: 0, force: false },
+        AdminCommand::PauseSync { volume: 0, paused: true },
+        AdminCommand::Invalidate { volume: 0 },
+    ] {
+        assert_eq!(pair.run_command(0, command), 0);
+        pair.settle_all();
+    }
+    assert_eq!(pair.state(0), (C::PausedSyncT, D::Inconsistent, D::UpToDate));
+    // This activates the extent, for which the next write would otherwise wait on the hung disk.
+    pair.submit(0, IoRequest::Write { range: SectorRange::new(0, 8), fua: false });
+    pair.settle_all();
+    pair.hung = Some(0);
+    pair.fail_next_write(1);
+    pair.until_holds(|pair| pair.state(0).2 < D::Inconsistent || pair.state(0).0 < C::Connected);
+    pair.hung = None;
+    pair.until_holds(|pair| pair.completed.len() == 2);
+    assert_eq!([pair.completed[0].1, pair.completed[1].1], [true, false]);
 }

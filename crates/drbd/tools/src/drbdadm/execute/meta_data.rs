@@ -57,6 +57,11 @@ impl Executor<'_> {
         })
     }
 
+    /// Returns the exit status with which `invalidate` would refuse a detached volume, or 0.
+    pub(super) fn check_invalidation(&mut self, of: VolumeRef<'_>) -> Result<u8, SessionError> {
+        self.on_disk(of, MetaDisk::open, generations::ensure_other_copy)
+    }
+
     pub(super) fn is_attached(&mut self, of: VolumeRef<'_>) -> Result<bool, SessionError> {
         Ok(self.status_of(of)?.is_some_and(|(_, device)| device.disk != DiskState::Diskless))
     }

@@ -39,15 +39,16 @@ impl Executor<'_> {
             print!("[");
         }
         let mut status = 0;
-        let mut skipped = Vec::new();
+        let (mut skipped, mut completed) = (Vec::new(), Vec::new());
         for (name, is_prerequisite, steps) in stages.in_order() {
             if shows_progress && !steps.is_empty() {
                 print!("\n{name:>15}:");
                 let _ = io::stdout().flush();
             }
-            if self.run_stage(steps, shows_progress, is_prerequisite, &mut skipped) {
+            if self.run_stage(steps, shows_progress, is_prerequisite, &mut skipped, &mut completed) {
                 status = EXIT_STAGE_FAILED;
                 if !shows_progress {
+                    completed.iter().for_each(|step| self.name_lasting(step));
                     return Ok(status);
                 }
             }
@@ -60,13 +61,14 @@ impl Executor<'_> {
 
     /// Runs the drbdsetup and drbdmeta calls of one stage of `drbdadm up` or `adjust`, and returns whether
     /// any failed. If `is_prerequisite` says that later stages depend on this one, a failure adds its
-    /// resource to `skipped`.
+    /// resource to `skipped`. Each call that succeeds is added to `completed`.
     fn run_stage<'c>(
         &mut self,
         steps: Vec<Step<'c>>,
         shows_progress: bool,
         is_prerequisite: bool,
         skipped: &mut Vec<&'c Resource>,
+        completed: &mut Vec<Step<'c>>,
     ) -> bool {
         let mut is_failed = false;
         // Skip the attach of a volume whose `apply-al` failed, but still attach the others.
@@ -101,6 +103,8 @@ impl Executor<'_> {
                 if let Step::Meta(of, ..) = &step {
                     skip_attach_of = Some(of.minor());
                 }
+            } else {
+                completed.push(step);
             }
         }
         is_failed

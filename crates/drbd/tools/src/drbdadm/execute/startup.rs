@@ -181,16 +181,10 @@ impl Executor<'_> {
             if attempt > 0 {
                 thread::sleep(PROMOTION_PAUSE);
             }
-            status = 0;
-            for step in steps {
-                while self.meets_handshake(step) && began.elapsed() < HANDSHAKE_TIMEOUT {
-                    thread::sleep(POLL);
-                }
-                status = self.step(step);
-                if status != 0 {
-                    break;
-                }
+            while steps.iter().any(|step| self.meets_handshake(step)) && began.elapsed() < HANDSHAKE_TIMEOUT {
+                thread::sleep(POLL);
             }
+            status = self.run_on_all_volumes(steps);
             if status == 0 {
                 break;
             }

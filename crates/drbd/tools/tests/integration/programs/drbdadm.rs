@@ -6,6 +6,8 @@ use drbd_api::admin::{
     Command, Configuration, ConfiguredConnection, ConfiguredDisk, ConfiguredMinor, DiskOptions, MetaIndex,
     NetOptions, Refusal, ResourceOptions, Response,
 };
+use drbd_api::status::DeviceStatus;
+use drbd_format::names::{DiskState, Role};
 
 use crate::programs::fixture::{Fixture, connected, done};
 
@@ -277,8 +279,8 @@ fn a_command_without_a_reply_has_an_unknown_outcome() {
     assert!(stderr.contains("the outcome is unknown") && stderr.contains("`drbdadm status`"), "{stderr}");
 }
 
-#[test]
-fn a_failure_on_one_volume_names_the_changes_to_the_others() {
+/// Returns a fixture whose resource has the minors 0 and 1.
+fn with_two_volumes() -> Fixture {
     let fixture = Fixture::new();
     let path = fixture.path("drbd.conf");
     let text = std::fs::read_to_string(&path).unwrap();
@@ -288,13 +290,65 @@ fn a_failure_on_one_volume_names_the_changes_to_the_others() {
     let node = text.split("  on ").nth(1).and_then(|rest| rest.split(' ').next()).unwrap();
     let hosts = format!("on {node} {{ address 127.0.0.1:7788; }} on elsewhere {{ address 127.0.0.1:7789; }}");
     std::fs::write(&path, format!("resource r0 {{ {} {} {hosts} }}", volume(0), volume(1))).unwrap();
-    let refuses_second = |command: &Command| match command {
-        Command::Primary { minor: 1, .. } => Response::Refused(Refusal { code: -2, detail: String::new() }),
+    fixture
+}
+
+/// Answers as a daemon on which both volumes are Secondary with `disk`, and which refuses what `is_refused` selects.
+fn two_volumes(disk: DiskState, is_refused: fn(&Command) -> bool) -> impl Fn(&Command) -> Response {
+    move |command| match command {
+        Command::Status { .. } => {
+            let mut status = connected();
+            let template = DeviceStatus { role: Role::Secondary, disk, ..status.devices[0].clone() };
+            let device = |volume: u16| DeviceStatus { volume, minor: volume.into(), ..template.clone() };
+            status.devices = vec![device(0), device(1)];
+            Response::Status(vec![status])
+        }
+        _ if is_refused(command) => Response::Refused(Refusal { code: -2, detail: String::new() }),
+        _ => done(),
+    }
+}
+
+#[test]
+fn a_refusal_that_is_known_in_advance_changes_no_volume() {
+    let fixture = with_two_volumes();
+    let is_for_second = |command: &Command| serde_json::to_string(command).unwrap().contains("\"minor\":1");
+    for verb in ["primary", "detach", "invalidate", "invalidate-remote", "verify"] {
+        let commands = fixture.with_daemon(two_volumes(DiskState::UpToDate, is_for_second), || {
+            let (status, _, stderr) = fixture.run(&[verb, "r0"]);
+            assert_eq!(status, 17, "{stderr}");
+            assert!(stderr.ends_with("No volume of r0 was changed\n"), "{stderr}");
+        });
+        assert_eq!(names(&commands), ["check", "check"], "{verb}");
+    }
+}
+
+#[test]
+fn a_later_failure_undoes_or_names_the_changes_to_other_volumes() {
+    let fixture = with_two_volumes();
+    let promotes_second = |command: &Command| matches!(command, Command::Primary { minor: 1, .. });
+    for (disk, last_command, ending) in [
+        (DiskState::UpToDate, "secondary", "0 --force' had succeeded, and was undone\n"),
+        (DiskState::Inconsistent, "primary", "0 --force' had succeeded, and is not undone\n"),
+    ] {
+        let commands = fixture.with_daemon(two_volumes(disk, promotes_second), || {
+            let (status, _, stderr) = fixture.run(&["primary", "--force", "r0"]);
+            assert_eq!(status, 17, "{stderr}");
+            assert!(stderr.ends_with(ending), "{stderr}");
+        });
+        assert_eq!(names(&commands).last().unwrap(), last_command);
+    }
+}
+
+#[test]
+fn a_failed_up_names_what_it_has_set_up() {
+    let fixture = Fixture::new();
+    let nothing = |command: &Command| match command {
+        Command::Status { .. } => Response::Status(Vec::new()),
         _ => done(),
     };
-    fixture.with_daemon(refuses_second, || {
-        let (status, _, stderr) = fixture.run(&["primary", "r0"]);
-        assert_eq!(status, 17, "{stderr}");
-        assert!(stderr.ends_with("primary 0' had succeeded before, and is not undone\n"), "{stderr}");
+    fixture.with_daemon(nothing, || {
+        let (status, _, stderr) = fixture.run(&["up", "r0"]);
+        assert_eq!(status, 1, "{stderr}");
+        assert!(stderr.ends_with("new-minor r0 7 0' had succeeded, and is not undone\n"), "{stderr}");
     });
 }

@@ -2,6 +2,8 @@
 //! the same states (tests/status/README.md).
 
 use std::path::Path;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use drbd_api::admin::{Command, Refusal, Response, StateChange};
 use drbd_api::status::{Counters, DeviceFlags, DeviceStatus, ResourceStatus};
@@ -247,4 +249,37 @@ fn events2_follows_the_daemons_changes() {
             ]
         );
     });
+}
+
+#[test]
+fn wait_sync_succeeds_only_if_both_disks_are_up_to_date() {
+    let syncing = (C::SyncSource, DiskState::UpToDate, DiskState::Inconsistent);
+    let idle = (C::Connected, DiskState::UpToDate, DiskState::Inconsistent);
+    let fixture = Fixture::new();
+    for (states, status, remedy) in [
+        // After `primary --force`, the resync begins only when the peer has answered.
+        (&[idle, idle, syncing, (C::Connected, DiskState::UpToDate, DiskState::UpToDate)][..], 0, ""),
+        (&[syncing, (C::Connected, DiskState::UpToDate, DiskState::Diskless)], 11, "`drbdadm attach`"),
+        (&[syncing, (C::StandAlone, DiskState::Inconsistent, DiskState::DUnknown)], 11, "`drbdadm connect`"),
+        (
+            &[(C::Connected, DiskState::Inconsistent, DiskState::Inconsistent)],
+            11,
+            "`drbdadm primary --force`",
+        ),
+        (&[syncing, idle], 11, "disconnect and connect"),
+    ] {
+        let polls = AtomicUsize::new(0);
+        let answer = |_: &Command| {
+            let mut resource = connected();
+            let device = &mut resource.devices[0];
+            (device.connection, device.disk, device.peer_disk) =
+                states[polls.fetch_add(1, Relaxed).min(states.len() - 1)];
+            Response::Status(vec![resource])
+        };
+        fixture.with_daemon(answer, || {
+            let (found, _, stderr) = fixture.setup(&["wait-sync", "7"]);
+            assert!(found == status && stderr.contains(remedy), "{states:?}: {found} {stderr}");
+        });
+        assert!(polls.into_inner() >= states.len(), "{states:?}: it did not wait");
+    }
 }
