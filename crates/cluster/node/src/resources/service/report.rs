@@ -14,6 +14,9 @@ use super::{ResourceService, State};
 /// How often the coordinator is asked what runs on the other nodes.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long `lockstep status` waits for the coordinator, before it makes do with the last poll.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Polls in a row that must miss a resource: one may fall between the stop and the start of a move.
 const MISSES_MIN: u32 = 2;
 
@@ -22,6 +25,8 @@ const MISSES_MIN: u32 = 2;
 pub struct PolledStatus {
     own_name: String,
     others: BTreeMap<String, Report>,
+    /// This node's report, from the same moment as `others`.
+    own: Report,
     /// The latest report of each node, also of one that has gone since.
     last_seen: BTreeMap<String, Report>,
     obstacles: BTreeMap<String, String>,
@@ -52,6 +57,30 @@ impl PolledStatus {
         }
     }
 
+    fn update(&mut self, Status { mut reports, obstacles, .. }: Status) {
+        self.own = reports.remove(&self.own_name).unwrap_or_default();
+        (self.others, self.obstacles) = (reports, obstacles);
+    }
+
+    /// The level to show for an instance. If this node has since reached a level that only one node may have, the polled
+    /// report of another is outdated.
+    fn shown_level(
+        &self,
+        resource: &Resource,
+        own: &Report,
+        id: &str,
+        (node, instance): (&str, &Instance),
+    ) -> Level {
+        let level = |report: &Report| report.get(id).map_or(Level::Stopped, Instance::at_least);
+        let highest = match resource.as_clone() {
+            _ if node == self.own_name || level(own) <= level(&self.own) => Level::Promoted,
+            None => Level::Stopped,
+            Some(clone) if clone.promoted_max == 1 && level(own) == Level::Promoted => Level::Started,
+            Some(_) => Level::Promoted,
+        };
+        instance.at_least().min(highest)
+    }
+
     fn instances<'a>(&'a self, own: &'a Report) -> BTreeMap<&'a str, Instances<'a>> {
         let mut reports: BTreeMap<&str, &Report> =
             self.others.iter().map(|(node, report)| (&**node, report)).collect();
@@ -67,8 +96,11 @@ impl PolledStatus {
 }
 
 impl ResourceService {
-    /// A subject for each primitive. It waits for no other node.
+    /// A subject for each primitive. It waits only briefly for the coordinator.
     pub fn report(&self) -> Vec<Subject> {
+        if let Reply::Status(status) = self.forward(Request::Status, REFRESH_TIMEOUT) {
+            self.state().polled.update(*status);
+        }
         self.state().subjects()
     }
 
@@ -80,15 +112,14 @@ impl ResourceService {
     pub fn poll_status(self: &Arc<Self>) {
         loop {
             threads::sleep(STATUS_INTERVAL);
-            let Status { mut reports, obstacles, .. } = match self.handle_request(Request::Status) {
+            let status = match self.handle_request(Request::Status) {
                 Reply::Status(status) => *status,
                 _ => Status::default(),
             };
             let mut state = self.state();
             let configuration = Arc::clone(state.cib.configuration());
-            self.fencer.set_priorities(priorities(&configuration, &reports));
-            reports.remove(self.node.own_name());
-            (state.polled.others, state.polled.obstacles) = (reports, obstacles);
+            self.fencer.set_priorities(priorities(&configuration, &status.reports));
+            state.polled.update(status);
             let own = state.executor.report();
             let instances = state.polled.instances(&own);
             let missing = primitives(&configuration).filter(|(resource, primitive)| {
@@ -108,7 +139,7 @@ impl State {
         let own = self.executor.report();
         let instances = self.polled.instances(&own);
         let describe = |(resource, primitive): (&Resource, &Primitive)| {
-            self.describe(resource, primitive, instances.get(&*primitive.id).map_or(&[], Vec::as_slice))
+            self.describe(resource, primitive, &own, instances.get(&*primitive.id).map_or(&[], Vec::as_slice))
         };
         primitives(self.cib.configuration()).map(describe).collect()
     }
@@ -117,6 +148,7 @@ impl State {
         &self,
         resource: &Resource,
         primitive: &Primitive,
+        own: &Report,
         instances: &[(&str, &Instance)],
     ) -> Subject {
         let (id, configuration) = (&primitive.id, self.cib.configuration());
@@ -124,7 +156,8 @@ impl State {
         subject.set("fence_device", primitive.is_fence_device());
         let mut places: Vec<String> = Vec::new();
         for (level, word) in [(Level::Promoted, "promoted"), (Level::Started, "started")] {
-            let nodes = instances.iter().filter(|(_, instance)| instance.at_least() == level);
+            let nodes =
+                instances.iter().filter(|it| self.polled.shown_level(resource, own, id, **it) == level);
             let mut nodes: Vec<&str> = nodes.map(|(node, _)| *node).collect();
             nodes.dedup();
             places.extend((!nodes.is_empty()).then(|| format!("{word} on {}", nodes.join(" "))));
@@ -208,4 +241,24 @@ fn check_failure(subject: &mut Subject, node: &str, instance: &Instance) {
         _ => &condition::RESOURCE_FAILED,
     };
     subject.raise_for(code, node, format!("{} on {node} {outcome}", failure.operation.name()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resource_that_has_started_here_since_the_poll_has_left_its_former_node() {
+        let resource = Resource::Primitive(Primitive::default());
+        let started = Instance { level: Level::Started, ..Instance::default() };
+        let active = Report::from([("db".to_owned(), started.clone())]);
+        let shown_on_b = |polled_own: &Report| {
+            let mut polled = PolledStatus::new("c");
+            let reports = [("b".to_owned(), active.clone()), ("c".to_owned(), polled_own.clone())];
+            polled.update(Status { reports: reports.into(), ..Status::default() });
+            polled.shown_level(&resource, &active, "db", ("b", &started))
+        };
+        assert_eq!(shown_on_b(&Report::new()), Level::Stopped);
+        assert_eq!(shown_on_b(&active), Level::Started, "one poll has found it on both");
+    }
 }

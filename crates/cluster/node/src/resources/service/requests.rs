@@ -22,7 +22,7 @@ impl ResourceService {
                 self.precede_system_shutdown();
                 Reply::Done
             }
-            request => self.forward(request),
+            request => self.forward(request, REPLY_TIMEOUT),
         };
         if let Reply::Status(status) = &mut reply {
             let mut state = self.state();
@@ -58,7 +58,7 @@ impl ResourceService {
         result.map_or_else(|why| Reply::Refused(why.to_string()), |()| Reply::Done)
     }
 
-    fn forward(&self, request: Request) -> Reply {
+    pub(super) fn forward(&self, request: Request, timeout: Duration) -> Reply {
         let mut state = self.state();
         let has_effect = request.way_to_check().is_some();
         let is_new = matches!(request, Request::SetAttribute { .. } | Request::Fail { .. });
@@ -73,7 +73,7 @@ impl ResourceService {
         };
         self.changed.notify_all();
         drop(state);
-        reply.recv_timeout(REPLY_TIMEOUT).unwrap_or_else(|_| {
+        reply.recv_timeout(timeout).unwrap_or_else(|_| {
             let why = "no reply from the coordinator (DC): it has failed or is waiting for a node";
             if has_effect { Reply::unknown(why) } else { Reply::Refused(why.to_owned()) }
         })
