@@ -23,6 +23,17 @@ pub(super) enum Obstacle {
     RemovesMember(String),
     #[error("{0} may still be running. If it is off, run `lockstep cluster confirm-off {0}` first")]
     RemovesUnclean(String),
+    #[error(
+        "{node} has left while unmanaged resources kept running there: {resources}. Start its cluster daemon, have them \
+         managed again, and run `crm -w node standby {node}`. If it is off, run `lockstep cluster confirm-off {node}`"
+    )]
+    RemovesDetached { node: String, resources: String },
+    #[error(
+        "SBD without disks needs a third vote: of two nodes, both would be reset when either fails. Add a witness in \
+         the same change. Or, while all nodes run, configure another fence device, delete `stonith-watchdog-timeout`, \
+         and restart corosync.service on one node after the other"
+    )]
+    ResetsPair,
     #[error("{0} would keep none of its addresses; add the new one as another link first")]
     Readdresses(String),
     #[error("the running nodes would lose their quorum; add fewer nodes or votes at a time")]
@@ -73,8 +84,19 @@ pub(super) fn check_members(
             {
                 return Err(Obstacle::RemovesUnclean(name.clone()));
             }
+            Some(AbsenceState::Detached(running)) if !stays => {
+                let resources = Vec::from_iter(running.iter().cloned()).join(", ");
+                return Err(Obstacle::RemovesDetached { node: name.clone(), resources });
+            }
             _ => {}
         }
+    }
+    // A pair has no write lease until the lost node is fenced, and a promise holds for the whole incarnation.
+    if new.settings.config().rule.is_pair()
+        && !old.config().rule.is_pair()
+        && state.fencing.promises().of(state.backend.me()).is_some()
+    {
+        return Err(Obstacle::ResetsPair);
     }
     let Some(membership) = state.backend.builtin().filter(|_| has_lease) else { return Ok(()) };
     let would_keep_lease =
