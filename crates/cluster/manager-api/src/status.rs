@@ -27,6 +27,9 @@ pub struct Status {
     /// The primitives whose start or promotion waits for that.
     #[serde(default)]
     pub awaiting_fencing: BTreeSet<String>,
+    /// Absent nodes that have left cleanly, with the unmanaged primitives that kept running there.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub detached: BTreeMap<String, BTreeSet<String>>,
     /// The transient attributes of each member. Members of release 0.1.0 have no entry.
     #[serde(default)]
     pub attributes: BTreeMap<String, NodeAttributes>,

@@ -9,6 +9,7 @@ mod resource;
 mod session;
 mod shell;
 mod spelling;
+mod stopping;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -352,3 +352,21 @@ fn an_upgrade_of_the_daemon_moves_no_resource_and_forgets_no_failure() {
         "crm_failcount -G -r db -N b | grep value=1 && crm_mon -1r | grep 'db.*Stopped'",
     );
 }
+
+#[test]
+fn a_node_that_has_left_resources_running_is_removed_only_once_it_is_off() {
+    if !can_run("a_node_that_has_left_resources_running_is_removed_only_once_it_is_off") {
+        return;
+    }
+    let lab = start("detached", 3, "c", "");
+    lab.inside("a", "crm -w maintenance on");
+    stop(&lab, "c");
+    await_members(&lab, "a", 2);
+    edit(&lab, &["a", "b"], "s/name: c/name: d/; s/nodeid: 3/nodeid: 4/");
+    refuses(&lab, "a", "c has left while unmanaged resources kept running there: db.");
+    let output = lab.expect_status("a", "crm -w node standby c", 1);
+    assert!(output.contains("db may be active on c, which has left"), "{output}");
+    lab.inside("c", "rm /run/db");
+    lab.inside("a", "lockstep cluster confirm-off c");
+    lab.wait_until(TIMEOUT, "a", RELOAD);
+}

@@ -390,3 +390,40 @@ fn a_change_waits_for_the_write_lease_of_a_new_view() {
     when_online("crm node standby b");
     lab.inside("b", "crm configure show | grep standby=on");
 }
+
+#[test]
+fn crm_fails_if_what_it_has_waited_for_has_not_stopped() {
+    if !can_run("crm_fails_if_what_it_has_waited_for_has_not_stopped") {
+        return;
+    }
+    let lab = start("unstopped", 2, "b", "");
+    let fails = |reason: &str| {
+        for command in ["resource restart db", "resource stop db", "node standby b", "node standby b reboot"]
+        {
+            let output = lab.expect_status("a", &format!("crm -w {command}"), 1);
+            assert!(output.contains(&format!("db is still active on b: {reason}")), "{command}: {output}");
+        }
+        lab.inside("b", RUNS);
+    };
+    lab.inside("a", "crm resource unmanage db && crm -w node standby a");
+    fails("it is unmanaged");
+    lab.inside("b", "touch /run/stuck; crm resource manage db");
+    fails("its stop has failed");
+    lab.inside("b", "rm /run/stuck; crm resource cleanup db");
+    lab.inside("b", &format!("crm -w resource stop db && crm -w node standby b && ! {RUNS}"));
+}
+
+#[test]
+fn the_status_names_only_the_new_node_right_after_a_move() {
+    if !can_run("the_status_names_only_the_new_node_right_after_a_move") {
+        return;
+    }
+    let lab = start("moved", 2, "a", "");
+    for (server, to) in [("b", "b"), ("b", "a"), ("a", "b"), ("a", "a")] {
+        let shown = lab.inside(
+            server,
+            &format!("sleep 1; crm -w resource move db {to} && lockstep status | grep ' db '"),
+        );
+        assert!(shown.ends_with(&format!("started on {to}\n")), "on {server}: {shown}");
+    }
+}

@@ -5,14 +5,18 @@ use std::io::IsTerminal;
 use cluster_cib::EditError;
 use cluster_manager_api::{Adjustment, Request};
 
-use super::arguments::{Access, Attribute, Node};
+use super::arguments::{Access, Attribute, Node, Options};
+use super::stopping::Stop;
 use super::{adjust, delegate};
 use crate::display::{self, Snapshot};
 use crate::{CommandResult, crm_attribute, crm_resource, manager, stonith_admin};
 
-pub fn run(command: &Node, is_forced: bool) -> CommandResult {
+pub fn run(command: &Node, options: Options) -> CommandResult {
     match command {
-        Node::Standby(nodes) => standby(&nodes.names),
+        Node::Standby(nodes) => {
+            let names = standby(&nodes.names)?;
+            if options.wait { Stop::Nodes(&names).complete() } else { Ok(()) }
+        }
         Node::Online(nodes) => online(&or_local(&nodes.names)?),
         Node::Maintenance(nodes) => set_maintenance(&or_local(&nodes.names)?, "true"),
         Node::Ready(nodes) => set_maintenance(&or_local(&nodes.names)?, "off"),
@@ -24,7 +28,7 @@ pub fn run(command: &Node, is_forced: bool) -> CommandResult {
         }
         Node::Fence { node } => Ok(manager::call(&Request::Fence { node: node.clone() }).map(drop)?),
         Node::Clearstate { node } => {
-            clear_state(crate::tool::node_name(node.as_deref()).map_err(|why| why.message)?, is_forced)
+            clear_state(crate::tool::node_name(node.as_deref()).map_err(|why| why.message)?, options.force)
         }
         Node::Show { node } => show(node.as_deref()),
     }
@@ -52,14 +56,15 @@ fn or_local(names: &[String]) -> Result<Vec<String>, String> {
     }
 }
 
-fn standby(words: &[String]) -> CommandResult {
+/// Returns the nodes' names.
+fn standby(words: &[String]) -> CommandResult<Vec<String>> {
     let (names, lifetime): (&[String], &str) = match words.split_last() {
         Some((last, names)) if ["reboot", "forever"].contains(&last.as_str()) => (names, last),
         _ => (words, "forever"),
     };
     let names = or_local(names)?;
     if lifetime == "forever" {
-        return adjust(names.into_iter().map(|node| Adjustment::Standby(node, true)));
+        return adjust(names.iter().map(|node| Adjustment::Standby(node.clone(), true))).map(|()| names);
     }
     let snapshot = Snapshot::load()?;
     let is_online = |name: &String| {
@@ -68,7 +73,7 @@ fn standby(words: &[String]) -> CommandResult {
     if let Some(absent) = names.iter().find(|name| names.len() > 1 && !is_online(name)) {
         return Err(format!("`{absent}` is not a cluster member; nothing has changed").into());
     }
-    names.iter().try_for_each(|node| transient_standby(node, "--update=on"))
+    names.iter().try_for_each(|node| transient_standby(node, "--update=on")).map(|()| names)
 }
 
 fn online(names: &[String]) -> CommandResult {

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use cluster_cib::{EditError, Element, find_resource};
 use cluster_manager_api::{Adjustment, Move, Request};
 
-use super::arguments::{Access, Attribute, Relocation, Resource, Scope};
-use super::{adjust, delegate, settle, spelling};
+use super::arguments::{Access, Attribute, Options, Relocation, Resource, Scope};
+use super::stopping::Stop;
+use super::{adjust, delegate, spelling};
 use crate::display::{self, Snapshot};
 use crate::{CommandResult, crm_failcount, crm_resource, manager};
 
-pub fn run(command: &Resource, is_forced: bool) -> CommandResult {
+pub fn run(command: &Resource, options: Options) -> CommandResult {
     let target = |ids: &[String], role: &str| {
         adjust(targets(ids)?.into_iter().map(|id| Adjustment::TargetRole(id, Some(role.to_owned()))))
     };
@@ -19,6 +20,10 @@ pub fn run(command: &Resource, is_forced: bool) -> CommandResult {
     };
     match command {
         Resource::Start(named) => target(&named.ids, "Started"),
+        Resource::Stop(named) if options.wait => {
+            let ids = targets(&named.ids)?;
+            target(&ids, "Stopped").and_then(|()| Stop::Resources(&ids).complete())
+        }
         Resource::Stop(named) => target(&named.ids, "Stopped"),
         Resource::Promote(named) => target(&named.ids, "Master"),
         Resource::Demote(named) => target(&named.ids, "Slave"),
@@ -32,7 +37,7 @@ pub fn run(command: &Resource, is_forced: bool) -> CommandResult {
         Resource::Cleanup(scope) => clean_up(scope),
         Resource::Failcount(attribute) => fail_count(attribute),
         Resource::Param(attribute) => {
-            check_spelling(attribute, is_forced).and_then(|()| access(attribute, None))
+            check_spelling(attribute, options.force).and_then(|()| access(attribute, None))
         }
         Resource::Meta(attribute) => access(attribute, Some("--meta")),
         Resource::Utilization(attribute) => access(attribute, Some("--utilization")),
@@ -87,7 +92,9 @@ fn restart(ids: &[String]) -> CommandResult {
         roles.extend(restarted.into_iter().map(|own| (own.id().to_owned(), role(own))));
     }
     adjust(roles.iter().map(|(id, _)| Adjustment::TargetRole(id.clone(), Some("Stopped".to_owned()))))?;
-    let stopped = settle();
+    let stopped = Stop::Resources(ids).complete().map_err(|why| {
+        format!("{why}\nThe restart is incomplete, and the former target roles apply again").into()
+    });
     adjust(roles.into_iter().map(|(id, role)| Adjustment::TargetRole(id, role))).map_err(|why| {
         format!(
             "{why}\nThe stop has taken effect; `crm resource start {}` completes the restart",

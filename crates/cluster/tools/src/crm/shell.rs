@@ -42,10 +42,10 @@ impl Shell {
                 command.iter().try_for_each(|command| configure::run(self, command))
             }
             Level::Resource { command } => {
-                command.iter().try_for_each(|command| resource::run(command, self.options.force))
+                command.iter().try_for_each(|command| resource::run(command, self.options))
             }
             Level::Node { command } => {
-                command.iter().try_for_each(|command| node::run(command, self.options.force))
+                command.iter().try_for_each(|command| node::run(command, self.options))
             }
             Level::Ra { command } => command.iter().try_for_each(agents::run),
             Level::Maintenance { command } => {

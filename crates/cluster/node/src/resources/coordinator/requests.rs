@@ -202,6 +202,10 @@ impl Term<'_> {
             || self.reports().count() < self.followers.len();
         let attributes =
             self.reports().filter_map(|(name, latest)| Some((name.clone(), latest.attributes.clone()?)));
+        let detached = self.pooled_states(false).into_iter().filter_map(|(name, state)| match state {
+            AbsenceState::Detached(running) => Some((name, running)),
+            _ => None,
+        });
         Status {
             cib: self.cib.as_ref().map(|cib| cib.text().to_owned()).unwrap_or_default(),
             coordinator: Some(self.coordinator.node.own_name().to_owned()),
@@ -217,6 +221,7 @@ impl Term<'_> {
                 .map(|name| (name.clone(), Report::new()))
                 .collect(),
             awaiting_fencing: self.verdict.holds().resources(),
+            detached: detached.collect(),
             attributes: attributes.collect(),
             leaving: self
                 .reports()

@@ -1,0 +1,81 @@
+//! Whether a stop has had its effect. A cluster also settles when a stop has failed, or was never tried.
+
+use cluster_manager_api::{Condition, Instance, Level, Status};
+use cluster_model::Configuration;
+
+use super::settle;
+use crate::display::Snapshot;
+use crate::{CommandResult, manager};
+
+/// What a command has told the cluster to stop.
+#[derive(Clone, Copy)]
+pub enum Stop<'a> {
+    Resources(&'a [String]),
+    /// Everything on these nodes.
+    Nodes(&'a [String]),
+}
+
+impl Stop<'_> {
+    /// Waits until the cluster has settled, and fails if anything that was to stop may still be active.
+    pub fn complete(self) -> CommandResult {
+        if manager::file().is_some() {
+            return Ok(());
+        }
+        settle()?;
+        let snapshot = Snapshot::load().map_err(|why| {
+            format!("the command was accepted, but its effect is unknown: {why}; see `crm status`")
+        })?;
+        let remaining = snapshot.daemon().map(|status| self.remaining(&snapshot, status));
+        match remaining.filter(|lines| !lines.is_empty()) {
+            None => Ok(()),
+            Some(lines) => Err(format!(
+                "the command was accepted, but not everything has stopped:\n  {}",
+                lines.join("\n  ")
+            )
+            .into()),
+        }
+    }
+
+    fn covers(self, configuration: &Configuration, id: &str, node: &str) -> bool {
+        match self {
+            Self::Resources(ids) => {
+                let mut named = ids.iter().flat_map(|own| configuration.primitives_of(own));
+                configuration.primitive(id).is_some_and(|primitive| named.any(|own| own.id == primitive.id))
+            }
+            Self::Nodes(names) => names.iter().any(|name| name.eq_ignore_ascii_case(node)),
+        }
+    }
+
+    /// A sentence for each instance that may still be active.
+    fn remaining(self, snapshot: &Snapshot, status: &Status) -> Vec<String> {
+        let configuration = snapshot.configuration();
+        let mut lines: Vec<String> = Vec::new();
+        for (node, report) in &status.reports {
+            let covered = report.iter().filter(|(id, _)| self.covers(configuration, id, node));
+            lines.extend(covered.filter_map(|(id, instance)| why_active(snapshot, id, node, instance)));
+        }
+        let unclean = status.unclean.keys().map(|node| (node, &status.awaiting_fencing, "is not fenced yet"));
+        let detached = status.detached.iter().map(|(node, ids)| (node, ids, "has left without stopping it"));
+        for (node, ids, why) in unclean.chain(detached) {
+            let covered = ids.iter().filter(|id| self.covers(configuration, id, node));
+            lines.extend(covered.map(|id| {
+                format!("{id} may be active on {node}, which {why}. If {node} is off, run `lockstep cluster confirm-off {node}`")
+            }));
+        }
+        lines
+    }
+}
+
+fn why_active(snapshot: &Snapshot, id: &str, node: &str, instance: &Instance) -> Option<String> {
+    let why = match instance.condition {
+        Condition::Stuck => format!(
+            "its stop has failed. Unless {node} is being fenced, stop it by hand and run `crm resource cleanup {id}`"
+        ),
+        _ if instance.level == Level::Stopped => return None,
+        _ if snapshot.instances(id).iter().any(|own| !own.is_managed) => {
+            "it is unmanaged or in maintenance, and stops only once it is managed again".to_owned()
+        }
+        _ => "see `crm status` for what blocks its stop".to_owned(),
+    };
+    Some(format!("{id} is still active on {node}: {why}"))
+}
