@@ -49,7 +49,7 @@ pub use absences::{AbsenceState, AbsenceStates};
 pub use admin::handle_request;
 pub use corosync::{CONTROLD_GROUP, DAEMON_GROUP};
 pub use farewell::Farewell;
-pub use fencing::{Devices, Fencer, FencerMessage, FencingError};
+pub use fencing::{Devices, Fencer, FencerMessage, FencingError, SbdSlots};
 pub use succession::{NodeObstacle, NodeSnapshot};
 
 /// A new view gets its write lease within this many tokens, even from a witness that waits for lost nodes.

@@ -396,3 +396,52 @@ fn a_lab_server_opens_no_device_as_its_watchdog() {
     lab.boot("a", &[]);
     assert!(lab.expect_status("a", "sbd -w /dev/zero watch", 1).contains("would reset its host"));
 }
+
+#[test]
+fn disk_a_message_that_no_sbd_reads_is_no_fencing() {
+    if !can_run("disk_a_message_that_no_sbd_reads_is_no_fencing") {
+        return;
+    }
+    let lab = prepare("sbd-unread", 3, "SBD_DEVICE=/dev/sbd");
+    let _disk = SharedDisk::attach(&lab, &["a", "b", "c"], "/dev/sbd");
+    // The slot is that of a replaced node.
+    lab.inside("a", "sbd -d /dev/sbd -1 4 -2 0 -4 9 create && sbd -d /dev/sbd allocate b");
+    ["a", "c"].into_iter().for_each(|server| start(&lab, server));
+    start_daemon(&lab, "b");
+    configure(&lab, "primitive pill stonith:external/sbd");
+    lab.wait_until(TIMEOUT, "b", RUNS);
+    let refusal = lab.expect_status("a", "stonith_admin --reboot b || exit 1", 1);
+    assert!(refusal.contains("pill cannot fence b"), "{refusal}");
+    for server in ["a", "b"] {
+        let advice = await_condition(&lab, server, "cluster-sbd-unwatched", "pill cannot fence b");
+        advice.command("systemctl enable sbd");
+    }
+
+    // The member that directs the fencing has restarted since the loss, and learns of the slot from the other.
+    lab.inside("a", "kill $(cat /run/sbd.pid /run/cluster.pid)");
+    await_stop(&lab, "a");
+    await_reason(&lab, "c", "a (nodeid 1) has left");
+    signal(&lab, "b", "STOP", "cluster");
+    await_reason(&lab, "c", "b (nodeid 2) stopped answering");
+    start(&lab, "a");
+    let advised = advised_command(&lab, "a", "cluster-fencing-failed", "failed for b");
+    lab.inside("a", &format!("{OUTLAST}; sleep 3; ! {RUNS} && {advised}"));
+    lab.wait_until(TIMEOUT, "a", RUNS);
+}
+
+#[test]
+fn diskless_a_reload_that_would_leave_a_pair_is_refused() {
+    if !can_run("diskless_a_reload_that_would_leave_a_pair_is_refused") {
+        return;
+    }
+    let lab = prepare("sbd-shrink", 3, "SBD_WATCHDOG_TIMEOUT=4");
+    NODES.iter().for_each(|(server, _)| start(&lab, server));
+    configure(&lab, "property stonith-watchdog-timeout=-1");
+    await_health(&lab);
+    signal(&lab, "c", "TERM", "cluster");
+    await_reason(&lab, "a", "c (nodeid 3) has left");
+    let remove = r"sed -zi 's/node {[^}]*name: c[^}]*}//' /etc/corosync/corosync.conf";
+    ["a", "b"].into_iter().for_each(|server| drop(lab.inside(server, remove)));
+    let refusal = lab.expect_status("a", "corosync-cfgtool -R", 1);
+    assert!(refusal.contains("nothing was changed") && refusal.contains("needs a third vote"), "{refusal}");
+}

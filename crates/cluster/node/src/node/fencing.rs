@@ -13,6 +13,7 @@ mod peers;
 mod requests;
 mod runner;
 mod sbd;
+mod slots;
 mod watchdog;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,7 @@ pub(super) use watchdog::Promises;
 
 pub use devices::Devices;
 pub use peers::FencerMessage;
+pub use slots::SbdSlots;
 
 /// How often a waiting fencer checks whether the membership has changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -86,6 +88,7 @@ pub(super) struct FencingState {
     dying: BTreeMap<Member, units::Instant>,
     /// The latest answer of `sbd watch`, if it is running.
     sbd: Option<cluster_sbd::protocol::Status>,
+    slots: SbdSlots,
 }
 
 impl FencingState {
@@ -97,6 +100,7 @@ impl FencingState {
             directed: Vec::new(),
             dying: BTreeMap::new(),
             sbd: None,
+            slots: SbdSlots::new(),
         }
     }
 

@@ -79,6 +79,7 @@ impl State {
         }
         self.check_peers(&mut subject);
         self.check_sbd(&mut subject);
+        self.check_slots(&mut subject);
         status.nodes.iter().for_each(|node| check_node(&mut subject, node, self));
         if status.witness_votes.is_some()
             && !status.has_witness

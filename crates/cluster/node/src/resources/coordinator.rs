@@ -22,7 +22,7 @@ use super::cib::{Cib, version};
 use super::message::{Absent, CoordinatorMessage, MemberMessage, ShutdownReport};
 use super::{ResourceService, now};
 use crate::channel::{ChannelSender, Channels};
-use crate::node::{AbsenceState, AbsenceStates, Fencer, MembershipStatus, Node};
+use crate::node::{AbsenceState, AbsenceStates, Fencer, MembershipStatus, Node, SbdSlots};
 use crate::shutdown::Shutdown;
 
 /// The longest time between two looks at the membership, the date rules and the shutdown flag.
@@ -66,6 +66,7 @@ struct Follower {
     absences: Option<AbsenceStates>,
     /// What it was told of them since.
     sent_absent: Option<Absent>,
+    sbd_slots: SbdSlots,
     shutdown: Option<ShutdownReport>,
     sent_locks: Option<LockTable>,
     /// The requests that are answered when its report has this number.
@@ -228,9 +229,10 @@ impl Term<'_> {
                 attributes,
                 pending,
                 shutdown,
+                sbd_slots,
             } => {
                 shutdown.iter().for_each(|own| self.shutdown_locks.merge(&own.locks));
-                follower.shutdown = shutdown;
+                (follower.shutdown, follower.sbd_slots) = (shutdown, sbd_slots);
                 if attributes.is_some() && self.controller.latest(name).is_none() {
                     follower.send(&CoordinatorMessage::Capable);
                 }

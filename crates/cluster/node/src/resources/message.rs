@@ -12,7 +12,7 @@ use cluster_manager_api::{AttributeUpdate, NodeAttributes, Reply, Report, Reques
 use serde::{Deserialize, Serialize};
 
 use crate::dlm::LockspaceReports;
-use crate::node::AbsenceStates;
+use crate::node::{AbsenceStates, SbdSlots};
 
 /// A view's id: the node and the incarnation of its coordinator, and its number.
 pub type WireViewId = (u32, u64, u64);
@@ -93,6 +93,9 @@ pub struct Absent {
     pub unmanaged: BTreeMap<NodeId, BTreeSet<String>>,
     /// The unclean nodes that something waits for.
     pub awaited: BTreeSet<NodeId>,
+    /// The slots of members and absent nodes. Releases up to 0.3.0 do not send this.
+    #[serde(default)]
+    pub sbd_slots: SbdSlots,
 }
 
 /// A member's part in `shutdown-lock`.
@@ -126,6 +129,9 @@ pub enum MemberMessage {
         /// Releases up to 0.2.0 do not send this.
         #[serde(default)]
         shutdown: Option<ShutdownReport>,
+        /// Its own slot, and those of absent nodes. Releases up to 0.3.0 do not send this.
+        #[serde(default)]
+        sbd_slots: SbdSlots,
     },
     /// The node's CIB. It is sent first, and again whenever the node has stored another.
     #[serde(rename = "Has")]

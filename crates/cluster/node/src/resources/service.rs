@@ -23,7 +23,7 @@ use super::now;
 use super::store::{Store, StoreError};
 use crate::channel::Channels;
 use crate::dlm::DlmService;
-use crate::node::{Fencer, Node};
+use crate::node::{Fencer, Node, SbdSlots};
 use crate::saver::Saver;
 use crate::shutdown::Shutdown;
 use session::Session;
@@ -129,10 +129,15 @@ impl ResourceService {
         self.changed.wait_timeout(state, timeout).0
     }
 
-    /// Runs recurring monitors, delayed attributes and date rules on time, until the shutdown flag is set.
+    /// Runs recurring monitors, delayed attributes and date rules on time, and reports changes of SBD's slots, until the
+    /// shutdown flag is set.
     pub fn keep_time(self: &Arc<Self>, shutdown: &Shutdown) {
-        let mut state = self.state();
+        let (mut state, mut slots) = (self.state(), SbdSlots::new());
         while !shutdown.is_set() {
+            if std::mem::replace(&mut slots, self.node.sbd_slots()) != slots {
+                state.queue_report();
+                self.changed.notify_all();
+            }
             if state.cib.refresh(&self.node) {
                 state.apply_cib(&self.node, &self.fencer);
             }

@@ -93,6 +93,16 @@ impl<'a> Attempts<'a> {
         directed.iter().position(|own| *own == victim.node).map(|at| directed.swap_remove(at));
         result.map(drop)
     }
+
+    /// Why a step's SBD message would not reach the victim, if that is known.
+    fn why_unread(&self, step: &Step) -> Option<String> {
+        match &step.means {
+            Means::Device(id) if step.action != Action::On => {
+                self.fencer.node.state().unread_devices(self.victim.node).remove(id)
+            }
+            _ => None,
+        }
+    }
 }
 
 impl Members for Attempts<'_> {
@@ -105,14 +115,20 @@ impl Members for Attempts<'_> {
 
     fn execute(&self, name: &str, step: &Step) -> StepResult {
         let node = &self.fencer.node;
-        match node.members().into_iter().find(|member| node.state().name_of(member.node) == name) {
+        if let Some(why) = self.why_unread(step) {
+            return StepResult::Failed(why);
+        }
+        let result = match node.members().into_iter().find(|member| node.state().name_of(member.node) == name)
+        {
             Some(member) if member.node == node.id => self.fencer.execute_here(step),
             Some(member) => match node.receive(node.send(member, PeerRequest::Execute(step.clone()))) {
                 Some(PeerReply::Executed(result)) => result,
                 _ => StepResult::Declined,
             },
             None => StepResult::Declined,
-        }
+        };
+        // A member that has just joined may have learned of the victim's slot only meanwhile.
+        self.why_unread(step).map_or(result, StepResult::Failed)
     }
 
     fn await_reset(&self, device: &WatchdogDevice) -> Result<String, FencingError> {

@@ -54,6 +54,9 @@ impl Node {
                 // A hung peer can block it for longer than the watchdog waits, so it is not awaited.
                 threads::spawn(move || node.announce_promise(&shutdown));
             }
+            // A watcher that stops answering has left its watchdog armed, so its slot still counts.
+            let slot = state.fencing.slots.entry(me.node).or_default();
+            status.iter().for_each(|status| slot.clone_from(&status.slot_name));
             (state.fencing.promises, state.fencing.sbd) = (promises, status);
             drop(state);
             threads::sleep(self.heartbeat_interval().min(INTERVAL_MAX));
@@ -135,28 +138,10 @@ impl State {
     /// Raises what keeps SBD from fencing as the configuration expects.
     pub(in crate::node) fn check_sbd(&self, subject: &mut Subject) {
         let (devices, status) = (&self.fencing.devices, self.fencing.sbd.as_ref());
-        let own_name = self.name_of(self.id());
-        let mut degraded =
-            |item: &str, why: String| subject.raise_for(&condition::CLUSTER_SBD_DEGRADED, item, why);
-        status.iter().flat_map(|status| &status.problems).for_each(|(item, why)| degraded(item, why.clone()));
-        let slot_name = status.and_then(|status| status.slot_name.as_deref());
-        for (id, port) in devices.sbd_ports(&own_name).filter(|_| self.backend.builtin().is_some()) {
-            match slot_name {
-                None => degraded(
-                    id,
-                    format!("{id} sends messages, but no sbd with SBD_DEVICE reads them on this node"),
-                ),
-                Some(name) if !name.eq_ignore_ascii_case(port) => {
-                    degraded(
-                        id,
-                        format!(
-                            "{id} writes to the slot `{port}`, but this node reads `{name}`: see `sbd -n`"
-                        ),
-                    );
-                }
-                Some(_) => {}
-            }
+        for (item, why) in status.iter().flat_map(|status| &status.problems) {
+            subject.raise_for(&condition::CLUSTER_SBD_DEGRADED, item, why.clone());
         }
+        let slot_name = status.and_then(|status| status.slot_name.as_deref());
         for (id, name) in self.names() {
             let Some(watchdog) = devices.watchdog_of(name) else { continue };
             let member = self.backend.view().members.iter().copied().find(|member| member.node == id);

@@ -9,7 +9,7 @@ use cluster_model::{Attributes, Configuration, NoQuorumPolicy, Takeover};
 use threads::Instant;
 
 use super::Term;
-use crate::node::{AbsenceState, AbsenceStates};
+use crate::node::{AbsenceState, AbsenceStates, SbdSlots};
 use crate::resources::message::{Absent, CoordinatorMessage};
 
 /// What the coordinator has concluded in its view.
@@ -66,7 +66,11 @@ impl Term<'_> {
             );
         }
         let id_of = |name: &String| -> NodeId { self.coordinator.id_of(name) };
-        let mut absent = Absent { awaited: awaited.iter().map(id_of).collect(), ..Absent::default() };
+        let mut absent = Absent {
+            awaited: awaited.iter().map(id_of).collect(),
+            sbd_slots: self.pooled_slots(),
+            ..Absent::default()
+        };
         self.verdict.logged = awaited;
         if has_quorum || self.awaits_fencing() {
             let has_waited = self.verdict.acts_since.get_or_insert_with(Instant::now).elapsed()
@@ -120,6 +124,18 @@ impl Term<'_> {
         };
         let absent = self.coordinator.node.names().filter(|(_, name)| !self.followers.contains_key(name));
         absent.map(|(node, name)| (name, best(node))).collect()
+    }
+
+    /// Each member speaks for itself. Of an absent node, the report that it reads no slot wins.
+    fn pooled_slots(&self) -> SbdSlots {
+        let mut pooled = SbdSlots::new();
+        for (node, name) in self.coordinator.node.names() {
+            let own = self.followers.get(&name);
+            let others = self.followers.values().filter(|_| own.is_none());
+            let known = own.into_iter().chain(others).filter_map(|follower| follower.sbd_slots.get(&node));
+            pooled.extend(known.min().map(|slot| (node, slot.clone())));
+        }
+        pooled
     }
 
     /// Tells active clone instances, once, that those on the absent nodes are gone. Pacemaker does this after it has

@@ -205,6 +205,7 @@ impl ResourceService {
                         is_shutting_down: state.is_evacuating,
                         locks: state.shutdown_locks.clone(),
                     }),
+                    sbd_slots: self.node.sbd_slots(),
                 },
             };
             drop(state);
@@ -279,7 +280,8 @@ impl ResourceService {
                 self.dlm.apply_update(update);
                 session.queue_lockspaces();
             }
-            CoordinatorMessage::Absent(Absent { absence_states, unmanaged, awaited }) => {
+            CoordinatorMessage::Absent(Absent { absence_states, unmanaged, awaited, sbd_slots }) => {
+                self.node.adopt_sbd_slots(sbd_slots);
                 self.node.merge_absences(absence_states, unmanaged, awaited)
             }
             CoordinatorMessage::ShutdownLocks(locks) => {
