@@ -27,6 +27,10 @@ pub fn typed(command: &Command) -> String {
 /// Runs the command, and returns whether it exited with status 0.
 pub fn succeeds(command: &mut Command) -> anyhow::Result<bool> {
     let status = command.status().with_context(|| format!("cannot run `{}`", typed(command)))?;
+    // A program that a signal has ended has printed no reason.
+    if status.code().is_none() {
+        eprintln!("`{}` ended with {status}", typed(command));
+    }
     Ok(status.success())
 }
 
