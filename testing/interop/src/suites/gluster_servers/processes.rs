@@ -199,7 +199,7 @@ pub fn distributed_brick_is_reset() -> anyhow::Result<()> {
             &format!("(gluster --mode=script volume {words} 2>&1 || true) | grep -e --accept-data-loss"),
         )?;
     }
-    run(&pool, &format!("gluster --mode=script --accept-data-loss volume {commit}"))?;
+    run(&pool, &format!("gluster --mode=script volume {commit} force 2>&1 | grep 'The volume lacks them'"))?;
     count(&run(&pool, "ls /srv/a | wc -l")?)?;
     count("20").map(drop)
 }

@@ -97,9 +97,11 @@ impl BrickChanges {
         spec: BrickSpec,
         force: bool,
         loss: DataLoss,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<String>, Refusal> {
         let (volume, only_copy) = (pool.volume(name)?, brick(pool, name, &spec)?);
-        self.safety.check_has_files(volume, only_copy, loss)?;
+        // GlusterFS's procedure for a new disk has `force`. It names the brick, and leaves the former disk as it is.
+        let loss = if force { DataLoss::Accepted } else { loss };
+        let warning = self.safety.check_has_files(volume, only_copy, loss)?;
         let request = PeerRequest::ResumeBrick { volume: name.to_owned(), path: spec.path.clone() };
         let bricks = resolve::bricks(pool, self.local.id, &[spec])?;
         self.proposer.check_majority(pool)?;
@@ -114,7 +116,8 @@ impl BrickChanges {
                 self.safety.check_has_files(volume, only_copy, loss)?;
                 self.servers.order(bricks[0].server, &bricks[0].host, request, Phase::PreValidation)
             },
-        )
+        )?;
+        Ok(warning)
     }
 
     /// `reset-brick … start`: stops the brick's process so that its disk can be replaced.
@@ -179,7 +182,7 @@ impl BrickChanges {
         let is_marked = |refusal: &Refusal| refusal.0.contains("is already part of a volume");
         let outcome = match pool.volume(&name)?.is_redundant() {
             true => self.swap_brick(pool, name, old, new, force, loss),
-            false => self.resume_only_copy(pool, &name, new, force, loss).map(|()| None),
+            false => self.resume_only_copy(pool, &name, new, force, loss),
         };
         outcome.map_err(|refusal| {
             if !is_marked(&refusal) {

@@ -20,19 +20,26 @@ fn vacancy(replica: &Replica<'_>) -> Option<Vacancy> {
 }
 
 impl ReplicaSafety {
-    /// Refuses to reset a brick without replicas onto an empty disk, unless geo-replication fills it again.
-    pub fn check_has_files(&self, volume: &Volume, brick: &Brick, loss: DataLoss) -> Result<(), Refusal> {
-        if loss == DataLoss::Accepted {
-            return Ok(());
-        }
+    /// Refuses to reset a brick without replicas onto an empty disk, unless geo-replication fills it again or the loss is
+    /// accepted. Returns a warning in that last case.
+    pub fn check_has_files(
+        &self,
+        volume: &Volume,
+        brick: &Brick,
+        loss: DataLoss,
+    ) -> Result<Option<String>, Refusal> {
         let is_refilled = || {
             geo::describe_secondary(&self.servers, volume)
                 .is_some_and(|copy| !copy.is_released && copy.foreign_write_s.is_none())
         };
         match self.inspector.inspect(volume, std::slice::from_ref(brick))[0].inspection() {
             None => Refusal::new(format!("{brick} cannot be read, or its server is not connected")),
-            Some(found) if found.vacancy.is_some() && !is_refilled() => Err(refusal(brick, "")),
-            Some(_) => Ok(()),
+            Some(found) if found.vacancy.is_none() || is_refilled() => Ok(None),
+            Some(_) if loss == DataLoss::Refused => Err(refusal(brick, "")),
+            Some(_) => Ok(Some(format!(
+                "Warning: {brick} is empty, and no other brick has its files. The volume lacks them until you copy them \
+                 into a mount, from the former disk or from a backup"
+            ))),
         }
     }
 
