@@ -2,12 +2,13 @@
 
 use gluster_client::{Errno, FileSystem};
 use gluster_format::{Gfid, ROOT};
+use uuid::Uuid;
 
 use crate::error::{During, Error, Failure, Result, Step, Subject};
 use crate::mirror::{Memory, Mirror, Origin, Situation};
-use crate::patch::Patches;
+use crate::patch::{Patch, Patches};
 use crate::watch::Watch;
-use crate::{Contents, Options, Protection, Round, Stamps, State, Volumes};
+use crate::{Contents, Options, Primary, Protection, Round, Stamps, State, Volumes};
 
 /// The files that were being overwritten when their session ended.
 #[derive(Debug, Default, Eq, PartialEq)]
@@ -18,13 +19,15 @@ pub struct Completion {
     pub failures: Vec<String>,
 }
 
-/// Can be repeated after an interruption. Changes no file once a client has written to the volume.
+/// Can be repeated after an interruption. Changes no file once a client has written to the volume. A clone of a secondary
+/// has no stamp and records no writes, so only `was_read_only` vouches for it.
 ///
 /// # Errors
 /// If the volume cannot be searched for patches.
 pub async fn complete_files(
     secondary: &FileSystem,
     has_shards: bool,
+    was_read_only: bool,
     now_s: &dyn Fn() -> u64,
 ) -> Result<Completion, String> {
     // The patches take the place of the primary.
@@ -43,7 +46,7 @@ pub async fn complete_files(
         Ok(None) => return Ok(completion),
         Err(error) => return Err(explain(ROOT, error).await),
     };
-    let Some(stamp) = stamps.newest() else { return Ok(completion) };
+    let claim = stamps.newest().map(|stamp| stamp.claim);
     let options = Options {
         jobs: 1,
         ignores_deletes: false,
@@ -56,8 +59,8 @@ pub async fn complete_files(
     let round = Round {
         volumes,
         options,
-        session: stamp.claim,
-        primary: &stamp.primary,
+        session: Uuid::nil(),
+        primary: &Primary::new(Uuid::nil(), ""),
         unstamped: Contents::Copied,
         protection: Protection::Lifted,
         checkpoint_s: None,
@@ -77,15 +80,18 @@ pub async fn complete_files(
         comparison: None,
         shards_may_wait: false,
         memory: &Memory::default(),
-        watch: &Watch::new(round, stamp.claim),
+        watch: &Watch::new(round, claim),
         outcome: Default::default(),
         touched: Default::default(),
     };
-    let is_untouched = stamps.is_watched && stamps.foreign_write_s.is_none();
+    let is_untouched = |patch: &Patch| match claim {
+        Some(claim) => claim == patch.claim && stamps.is_watched && stamps.foreign_write_s.is_none(),
+        None => was_read_only,
+    };
     for file in files {
         let complete = async {
             let Some(patch) = patches.read(file).await? else { return Ok(()) };
-            if !is_untouched || patch.claim != stamp.claim {
+            if !is_untouched(&patch) {
                 return Err(Errno::BUSY).during(Step::PatchWritten);
             }
             for piece in &patch.pieces {

@@ -204,6 +204,9 @@ impl Mirror<'_> {
                 Ok(Progress::Done(Mirrored::Waiting)) => {
                     self.memory.rewrites.add_changes(Batch::of_inode(*gfid, ranges));
                 }
+                Ok(Progress::Done(Mirrored::Growing)) => {
+                    self.memory.rewrites.add_changes(Batch::of_inode(*gfid, &[]));
+                }
                 Ok(Progress::Done(mirrored)) => _ = done.insert(*gfid, mirrored),
                 Ok(Progress::NeedsPatch(update)) => updates.push(*update),
                 Err(error) => self.fail_inode(*gfid, ranges, error),

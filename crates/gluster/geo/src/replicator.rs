@@ -169,6 +169,9 @@ impl Replicator {
             }
             if page.records.contains(&Record::Gap) {
                 self.backlog.begin_comparison(page.next.synced_s.or(page.earlier_synced_s));
+                if !page.is_first() {
+                    self.backlog.note_gap();
+                }
             }
             synced_s = synced_s.min(page.next.synced_s.unwrap_or(page.read_until_s));
             for record in &page.records {
@@ -257,8 +260,15 @@ impl Replicator {
 
     async fn run(&mut self, round: Round<'_>, work: Work) -> Result<Pace, Fault> {
         let volumes = round.volumes;
+        let was_crawling = self.backlog.is_crawling();
+        let was_complete = self.stamper.complete_s().is_some();
         let situation = self.assess(round, &work).await?;
-        let watch = Watch::new(round, self.stamper.claim());
+        // A round can take hours, and the report must not go on calling the secondary complete meanwhile.
+        if !was_crawling && self.backlog.is_crawling() || was_complete && self.stamper.complete_s().is_none()
+        {
+            return Ok(Pace::Busy);
+        }
+        let watch = Watch::new(round, Some(self.stamper.claim()));
         let context = Context {
             round,
             situation,
@@ -277,7 +287,6 @@ impl Replicator {
             return Err(fault_at(volumes, ROOT, error).await);
         }
         let continued = self.backlog.continue_work(context, work.read_until_s).await;
-        // On a small volume, the comparison that a sign has begun ends in the same round.
         if let Some(since_s) = self.backlog.take_sign_of_loss() {
             self.stamper.note_damage(since_s);
         }

@@ -11,14 +11,15 @@ use crate::{Round, Stamps};
 /// One round can take hours on a slow link, so it looks for a failover once a second.
 pub struct Watch<'a> {
     round: Round<'a>,
-    claim: Uuid,
+    /// `None` for a volume without a stamp.
+    claim: Option<Uuid>,
     /// When the stamps were last read. Locked during the reading, so that no job overtakes it.
     checked_s: Mutex<u64>,
     has_lost_secondary: Cell<bool>,
 }
 
 impl<'a> Watch<'a> {
-    pub fn new(round: Round<'a>, claim: Uuid) -> Self {
+    pub fn new(round: Round<'a>, claim: Option<Uuid>) -> Self {
         Self { round, claim, checked_s: Mutex::new((round.now_s)()), has_lost_secondary: false.into() }
     }
 
@@ -26,8 +27,8 @@ impl<'a> Watch<'a> {
         self.round
     }
 
-    pub const fn claim(&self) -> Uuid {
-        self.claim
+    pub fn claim(&self) -> Uuid {
+        self.claim.unwrap_or_default()
     }
 
     /// # Errors
@@ -37,7 +38,7 @@ impl<'a> Watch<'a> {
         self.round.volumes.check_whole()?;
         if *checked_s != (self.round.now_s)() && !self.has_lost_secondary.get() {
             let stamps = Stamps::read(self.round.volumes.secondary).await?;
-            let is_claimed = stamps.newest().is_some_and(|stamp| stamp.claim == self.claim);
+            let is_claimed = stamps.newest().map(|stamp| stamp.claim) == self.claim;
             self.has_lost_secondary.set(!is_claimed || stamps.foreign_write_s.is_some());
             *checked_s = (self.round.now_s)();
         }

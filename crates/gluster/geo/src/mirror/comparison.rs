@@ -17,6 +17,8 @@ const REMEMBERED_MAX: usize = 1 << 20;
 pub struct Comparison {
     /// A file that has changed since then is copied even if its size and mtime agree.
     suspect_since_s: Option<u64>,
+    /// A brick's records have a gap, so it may have lost power, and data that no program had synced.
+    pub follows_gap: bool,
     /// The large files that have been copied whole, for which the records suffice again.
     copied: RefCell<HashSet<Gfid>>,
     /// The inodes of which the secondary has nothing that the primary has not had since the comparison began.

@@ -10,7 +10,7 @@ use gluster_format::open_flags::O_RDONLY;
 use gluster_format::rpc::Caller;
 
 use super::Mirror;
-use super::metadata::Xattrs;
+use super::metadata::{PERMISSIONS, Xattrs};
 use crate::error::{During, Result, Step};
 
 pub const BLOCK_BYTES: u64 = 1 << 20;
@@ -30,6 +30,12 @@ pub struct Original<'a> {
 }
 
 impl Original<'_> {
+    /// Makes its copy count as unfinished. An ACL would set permissions too.
+    pub fn withhold_permissions(&mut self) {
+        self.attributes.mode &= !PERMISSIONS;
+        self.xattrs.remove(&b"system.posix_acl_access"[..]);
+    }
+
     pub async fn open(&self) -> Result<Arc<Handle>, Errno> {
         self.volume.open(&Caller::default(), Arc::clone(&self.inode), O_RDONLY).await
     }

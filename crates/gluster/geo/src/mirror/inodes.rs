@@ -28,6 +28,8 @@ pub enum Mirrored {
     Missing,
     /// A program is rewriting the file, and the secondary keeps its old version meanwhile.
     Waiting,
+    /// A program is still writing the new file, whose copy has all of it so far, but no permissions.
+    Growing,
 }
 
 /// A file whose copy is about to be brought up to date.
@@ -79,12 +81,16 @@ impl<'a> Mirror<'a> {
 
     async fn mirror_file(
         &self,
-        original: Original<'a>,
+        mut original: Original<'a>,
         copy: Found,
         ranges: &[Range<u64>],
     ) -> Result<Progress<'a>> {
         if self.waits_for_writer(&original, &copy.1, ranges).await? {
             return Ok(Progress::Done(Mirrored::Waiting));
+        }
+        let is_growing = self.is_still_growing(&original, &copy.1).await?;
+        if is_growing {
+            original.withhold_permissions();
         }
         let model = &original.attributes;
         let changes = self.changes(model, &copy.1, ranges);
@@ -99,6 +105,11 @@ impl<'a> Mirror<'a> {
                 self.dismiss(stand_in).await.during(Step::Replace)?;
             }
             Cover::Patch => return Ok(Progress::NeedsPatch(update)),
+        }
+        if is_growing {
+            let model = &update.original.attributes;
+            self.memory.partial_copies.note_prefix(model.gfid, model.size);
+            return Ok(Progress::Done(Mirrored::Growing));
         }
         Ok(Progress::Done(Mirrored::Equal))
     }

@@ -13,7 +13,7 @@ use super::contents::Original;
 use crate::unsynced::XATTR_PREFIX;
 use crate::volumes::Found;
 
-const PERMISSIONS: u32 = 0o7777;
+pub const PERMISSIONS: u32 = 0o7777;
 
 /// The mode bits that mark a file while a rebalance moves it.
 const MIGRATING: u32 = 0o3000;

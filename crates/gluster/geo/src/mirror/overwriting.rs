@@ -64,9 +64,9 @@ impl Mirror<'_> {
             return Version::Witnessed;
         }
         // Without a comparison, records account for all changes of the primary.
-        if self.comparison.is_none() {
-            return Version::Recent;
-        }
+        let Some(comparison) = self.comparison else { return Version::Recent };
+        // A power cut can take the data of a write, and leave its mtime.
+        let may_be_undone = comparison.follows_gap && mtime(found) == mtime(model);
         // An interrupted round leaves a later mtime too, and so does an application that sets the primary's back.
         let is_later = mtime(found) > mtime(model)
             && match self.situation.state {
@@ -81,7 +81,7 @@ impl Mirror<'_> {
         let changed_s = (found.ctime.max(0) as u64).saturating_add(self.options.clock_skew_s);
         // Contents that differ although the mtimes agree may be damaged on either side.
         let is_superseded = mtime(model) > mtime(found);
-        if permissions(found) != 0 && (is_later || is_longer) {
+        if permissions(found) != 0 && (is_later || is_longer || may_be_undone) {
             Version::Ahead
         } else if permissions(found) != 0 && permissions(model) == 0 {
             Version::Whole

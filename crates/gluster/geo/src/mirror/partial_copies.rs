@@ -36,8 +36,15 @@ impl PartialCopies {
 
     pub(super) fn advance(&self, file: Gfid, offset: u64, is_whole: bool) {
         self.in_batch.borrow_mut().insert(file, offset);
+        if is_whole {
+            self.note_prefix(file, offset);
+        }
+    }
+
+    /// All of the file below `offset` has been copied.
+    pub(super) fn note_prefix(&self, file: Gfid, offset: u64) {
         let mut whole = self.whole.borrow_mut();
-        if is_whole && (whole.len() < FILES_MAX || whole.contains_key(&file)) {
+        if whole.len() < FILES_MAX || whole.contains_key(&file) {
             whole.insert(file, offset);
         }
     }

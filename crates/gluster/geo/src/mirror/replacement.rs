@@ -12,7 +12,7 @@ use super::aside::{Aside, aside_name};
 use super::inodes::Mirrored;
 use super::names::{Name, Postponed};
 use super::shards::shard_names;
-use crate::batch::Entry;
+use crate::batch::{Batch, Entry};
 use crate::decision::{NameVerdict, Occasion};
 use crate::error::{During, Result, Step};
 use crate::volumes::Found;
@@ -72,9 +72,12 @@ impl Mirror<'_> {
             }
             self.replace_file(replacement).await.during(Step::Replace).map(|()| true)
         };
-        for (Replacement { name, .. }, replaced) in self.each(replacements, replace).await? {
+        for (Replacement { name, new, .. }, replaced) in self.each(replacements, replace).await? {
             match replaced {
                 Ok(true) => {}
+                Ok(false) if self.memory.rewrites.contains(new.gfid) => {
+                    self.memory.rewrites.add_changes(Batch::of_names([name.entry].into()));
+                }
                 // The failure of the new file says more, if there is one.
                 Ok(false) if self.outcome.borrow().failure.is_some() => {
                     self.outcome.borrow_mut().failed.entries.insert(name.entry);

@@ -136,6 +136,12 @@ impl Backlog {
         self.mark = UnsyncedMark::default();
     }
 
+    pub fn note_gap(&mut self) {
+        if let Some(Scan { comparison: Some(comparison), .. }) = &mut self.scan {
+            comparison.follows_gap = true;
+        }
+    }
+
     /// The primary has a mark if it has been a secondary, whose torn files must not pass for those that they came from.
     pub async fn suspect_torn_files(&mut self, volumes: Volumes<'_>) -> Result<(), Errno> {
         let Some(Scan { comparison: Some(comparison), needs_marks: needs_marks @ true, .. }) = &mut self.scan
@@ -266,7 +272,8 @@ impl Backlog {
 
     async fn crawl(&mut self, context: Context<'_>) -> Result<(), Failure> {
         let Some(scan) = &mut self.scan else { return Ok(()) };
-        if self.doubts.is_full() {
+        // A loss must be reported before the long work of repairing it begins.
+        if self.doubts.is_full() || self.sign_of_loss.is_some() {
             return Ok(());
         }
         let mut batch = Batch::default();

@@ -70,8 +70,8 @@ impl Commands {
             tracing::info!("refused: {refusal}");
             Response::Refused(refusal)
         });
-        if let (Some(volume), Response::Done { remark: remark @ None }) = (opened, &mut response) {
-            *remark = self.geo.complete_failover(&volume);
+        if let (Some(opening), Response::Done { remark: remark @ None }) = (opened, &mut response) {
+            *remark = self.geo.complete_failover(&opening);
         }
         if let Some(Err(error)) =
             command.map(|command| history::record(&self.local.settings.logs, &command, &response))

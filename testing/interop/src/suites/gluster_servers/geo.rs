@@ -63,6 +63,8 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("geo-whole-version-of-a-large-file", |_| overwriting::large_file()),
     scenario("geo-whole-version-under-a-slow-writer", |_| overwriting::slow_writer(false)),
     scenario("geo-whole-version-of-a-sharded-file", |_| overwriting::slow_writer(true)),
+    scenario("geo-whole-version-of-new-and-overwritten-files", |_| overwriting::other_slow_writers()),
+    scenario("geo-keeps-a-write-that-a-power-cut-undoes", |_| overwriting::undone_write()),
     scenario("geo-misses-nothing-of-a-removed-brick", |_| removed_brick()),
     scenario("geo-misses-nothing-of-a-deleted-session", |_| torn_file()),
     scenario("geo-by-the-original-to-a-secondary-that-is-taken-over", |_| secondary_taken_over()),

@@ -101,7 +101,7 @@ pub async fn check(mount: &Mount) {
 
     let has_shards = mount.world().shape.shard_bytes.is_some();
     let now_s = || mount.world().session_time_s();
-    let completion = complete_files(&Site::Far.open(mount), has_shards, &now_s).await;
+    let completion = complete_files(&Site::Far.open(mount), has_shards, false, &now_s).await;
     assert_eq!(completion.map(|it| it.failures), Ok(Vec::new()));
     let found = read_copy(mount).await.expect("the secondary has the file");
     assert!(found == before || found == new, "after a failover, the file is {}", found.escape_ascii());
