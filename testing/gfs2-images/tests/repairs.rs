@@ -147,6 +147,38 @@ fn a_copy_of_an_inode_in_the_journal_does_not_decide_the_block_size() {
 }
 
 #[test]
+fn a_valid_superblock_with_a_wrong_block_size_costs_no_file() {
+    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let size_and_shift = [1024_u32, 10].map(u32::to_be_bytes).concat();
+    disk.write_at(&size_and_shift, SUPERBLOCK_OFFSET + 36).unwrap();
+    assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all));
+}
+
+#[test]
+fn a_group_that_was_added_keeps_its_size_without_its_entry_and_its_header() {
+    let (small, disk) = (Disk::new(16 << 20), Disk::new(56 << 20));
+    Recipe::PLAIN.format(&small, 32).unwrap();
+    let mut bytes = vec![0; 16 << 20];
+    small.read_at(&mut bytes, 0).and_then(|()| disk.write_at(&bytes, 0)).unwrap();
+    let fs = FileSystem::open(Box::new(disk.clone()), &Options::default()).unwrap();
+    fs.growth().grow(Default::default()).unwrap();
+    for uid in 1..=20 {
+        let new = NewInode { mode: FileType::Regular as u32 | 0o644, uid, ..NewInode::default() };
+        let file = fs.request().create(fs.root().unwrap(), uid.to_string().as_bytes(), &new).unwrap().ino;
+        fs.request().write(file, 0, &vec![uid as u8; 2 << 20]).unwrap();
+    }
+    fs.close().unwrap();
+    drop(fs);
+
+    let all = Inventory::of(&disk);
+    let is_header = |addr: &u64| BlockKind::of(&block(&disk, *addr)) == Some(BlockKind::ResourceGroup);
+    let added = (0..disk.size_bytes() / 4096).rfind(is_header).unwrap();
+    let rindex = Reader::new(&disk).unwrap().system_file("rindex").unwrap().addr;
+    [added, rindex].into_iter().for_each(|addr| zero(&disk, addr..addr + 1));
+    assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all));
+}
+
+#[test]
 fn a_journal_that_leads_into_a_file_never_overwrites_it() {
     let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
     let journal =

@@ -78,11 +78,13 @@ fn is_valid(entry: &RindexEntry, geometry: &Geometry) -> bool {
     entry.data != 0 && entry.check(geometry, i64::MAX as u64).is_ok()
 }
 
-/// Returns the resource groups in ascending order. They do not overlap, and lie on the device.
+/// Returns the resource groups in ascending order. They do not overlap, and lie on the device. `total_blocks` is what the
+/// `statfs` file says they have, which is all that tells the end of a last group that has lost both entry and header.
 pub(crate) fn locate(
     draft: &Draft<'_>,
     report: &Report<'_>,
     index: &[RindexEntry],
+    total_blocks: Option<u64>,
 ) -> Result<Vec<RindexEntry>> {
     let valid = index.iter().filter(|entry| is_valid(entry, draft.geometry()));
     let listed = BTreeMap::from_iter(valid.map(|entry| (entry.addr.get(), *entry)));
@@ -93,8 +95,15 @@ pub(crate) fn locate(
     for (number, (addr, known)) in starts.iter().enumerate() {
         let previous_length = groups.last().map(|previous| addr - previous.addr.get());
         let last_end = draft.blocks().end.min(addr + previous_length.unwrap_or(search.group_blocks_max()));
-        let end = starts.get(number + 1).map_or(last_end, |(next, _)| *next);
+        let counted_end = || search.counted_end(&groups, *addr, total_blocks).unwrap_or(0);
+        let end = starts.get(number + 1).map_or_else(|| last_end.max(counted_end()), |(next, _)| *next);
         groups.extend(known.map_or_else(|| search.fill(*addr, end), |entry| vec![entry]));
+    }
+    // A header need not point to a group that was added later.
+    if let Some(start) = groups.last().map(RindexEntry::end).filter(|_| !search.is_complete)
+        && let Some(end) = search.counted_end(&groups, start, total_blocks)
+    {
+        groups.extend(search.fill(start, draft.blocks().end.min(end + search.group_blocks_min())));
     }
     match groups.last().map(RindexEntry::end) {
         None => Err(Error::NoGroups),
@@ -120,6 +129,16 @@ impl Search<'_> {
 
     fn group_blocks_min(&self) -> u64 {
         GROUP_BYTES_MIN >> self.draft.geometry().block.shift()
+    }
+
+    /// The end of a group at `start` that has the blocks which `groups` lack of the total, if it fits on the device.
+    fn counted_end(&self, groups: &[RindexEntry], start: u64, total_blocks: Option<u64>) -> Option<u64> {
+        let found: u64 = groups.iter().map(|group| u64::from(group.data.get())).sum();
+        let device_end = self.draft.blocks().end;
+        let lacking = total_blocks?.checked_sub(found)?;
+        let is_credible = (self.group_blocks_min()..device_end).contains(&lacking);
+        let end = is_credible.then(|| start + length_for(self.draft.geometry().block, lacking))?;
+        (end <= device_end).then_some(end)
     }
 
     /// The address of each group, and its entry if that is known.

@@ -41,7 +41,7 @@ pub fn is_clean(device: &dyn Device, observer: &dyn Observer) -> Result<bool> {
         return Ok(false);
     }
     let index = read_index(&draft, &system)?;
-    let found = groups::locate(&draft, &report, &index)?;
+    let found = groups::locate(&draft, &report, &index, system.total_blocks(&draft)?)?;
     for entry in &found {
         if Bitmap::read(&draft, entry)?.is_damaged() {
             return Ok(false);
@@ -69,7 +69,8 @@ pub fn check<'a>(device: &'a dyn Device, observer: &dyn Observer, now: Timestamp
     }
     report_moved_tops(report, &superblock, &system);
     let index = read_index(&draft, &system)?;
-    let space = bitmaps::read(&draft, &groups::locate(&draft, report, &index)?)?;
+    let space =
+        bitmaps::read(&draft, &groups::locate(&draft, report, &index, system.total_blocks(&draft)?)?)?;
     let mut repair =
         Repair { draft: &draft, report, space, system, copier: Copier::new(), misplaced: Vec::new(), now };
     repair.run_rounds(superblock.has_trusted_attributes())?;

@@ -12,6 +12,11 @@ fn counts_in(file: &Inode) -> StatfsChange {
     StatfsChange::read_from_prefix(file.body()).expect("the counts fit into the smallest block").0
 }
 
+/// The size of the file system according to the `statfs` file.
+pub(crate) fn total_blocks(file: &Inode) -> Option<u64> {
+    counts_in(file).total.get().try_into().ok()
+}
+
 fn numbers(counts: StatfsChange) -> [i64; 3] {
     [counts.total.get(), counts.free.get(), counts.dinodes.get()]
 }

@@ -32,7 +32,7 @@ pub(crate) fn read(device: &dyn Device, report: &Report<'_>) -> Result<Superbloc
         .read_at(stored.as_mut_bytes(), SUPERBLOCK_OFFSET)
         .map_err(|source| Error::Read { block: 0, source })?;
     let mut superblock = match Superblock::read(stored.as_bytes()) {
-        Ok(valid) => valid,
+        Ok(valid) => confirm_block_size(device, report, valid)?,
         Err(_)
             if BlockKind::of(stored.as_bytes()).is_some()
                 && LATER_FORMATS.contains(&stored.fs_format.get()) =>
@@ -44,8 +44,7 @@ pub(crate) fn read(device: &dyn Device, report: &Report<'_>) -> Result<Superbloc
             let (block, format) =
                 (find_block_size(device, report)?, format.unwrap_or(*Superblock::FORMATS.end()));
             report.damage(format_args!("{why}; rebuilding it, with blocks of {} bytes", block.bytes()));
-            let new = Superblock::new(block, format, stored.master_dir, stored.root_dir, stored.uuid);
-            Superblock { lock_proto: stored.lock_proto, lock_table: stored.lock_table, ..new }
+            rebuilt(&stored, block, format)
         }
     };
     let protocol = superblock.lock_proto();
@@ -63,6 +62,47 @@ pub(crate) fn read(device: &dyn Device, report: &Report<'_>) -> Result<Superbloc
 /// Neither the kernel nor Lockstep mounts a file system with such a protocol.
 pub(crate) fn guarded(protocol: &str) -> String {
     protocol.replacen("lock_", "fsck_", 1)
+}
+
+/// Whether one of the superblock's two directories is at its address, if blocks have this size.
+fn fits(device: &dyn Device, superblock: &Superblock, size: BlockSize) -> Result<bool> {
+    for inum in [superblock.root_dir, superblock.master_dir] {
+        let block = inum.addr.get();
+        if block >= device.size_bytes() >> size.shift() {
+            continue;
+        }
+        let mut sector = [0; SECTOR_BYTES];
+        device.read_at(&mut sector, block << size.shift()).map_err(|source| Error::Read { block, source })?;
+        if BlockKind::of(&sector) == Some(BlockKind::Dinode)
+            && Dinode::from_block(&sector).is_ok_and(|dinode| dinode.num.addr == inum.addr)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A wrong block size can look valid, and every file would then seem to be damaged.
+fn confirm_block_size(device: &dyn Device, report: &Report<'_>, stored: Superblock) -> Result<Superblock> {
+    if fits(device, &stored, stored.block_size())? {
+        return Ok(stored);
+    }
+    for size in [512, 1024, 2048, 4096].into_iter().filter_map(|bytes| BlockSize::new(bytes).ok()) {
+        if fits(device, &stored, size)? {
+            report.damage(format_args!(
+                "superblock: no directory is where blocks of {} bytes put it; rebuilding it, with blocks of {} bytes",
+                stored.block_size().bytes(),
+                size.bytes()
+            ));
+            return Ok(rebuilt(&stored, size, stored.fs_format.get()));
+        }
+    }
+    Ok(stored)
+}
+
+fn rebuilt(stored: &Superblock, block: BlockSize, format: u32) -> Superblock {
+    let new = Superblock::new(block, format, stored.master_dir, stored.root_dir, stored.uuid);
+    Superblock { lock_proto: stored.lock_proto, lock_table: stored.lock_table, ..new }
 }
 
 /// An inode records its own block number, and so tells the block size by its place.

@@ -11,6 +11,7 @@ use gfs2_format::Inum;
 use crate::draft::Draft;
 use crate::error::Result;
 use crate::inode::Inode;
+use crate::statfs;
 pub(crate) use rebuild::Rebuilder;
 pub(crate) use role::Role;
 
@@ -34,6 +35,11 @@ impl System {
 
     pub fn read(&self, draft: &Draft<'_>, role: Role) -> Result<Option<Inode>> {
         self.get(role).map_or(Ok(None), |inum| Inode::named(draft, inum))
+    }
+
+    /// The size of the file system according to its `statfs` file, if that has been found.
+    pub fn total_blocks(&self, draft: &Draft<'_>) -> Result<Option<u64>> {
+        Ok(self.read(draft, Role::Statfs)?.and_then(|file| statfs::total_blocks(&file)))
     }
 
     /// The roles that have an inode.

@@ -130,10 +130,11 @@ impl Locator<'_> {
     fn search(&self) -> Result<Vec<(Role, Inum)>> {
         let rindex = self.system.read(self.draft, Role::Rindex)?;
         let index = rindex.map_or(Ok(Vec::new()), |rindex| groups::read_index(self.draft, &rindex))?;
-        let groups = match groups::locate(self.draft, self.report, &index) {
-            Err(Error::NoGroups) => Vec::new(),
-            groups => groups?,
-        };
+        let groups =
+            match groups::locate(self.draft, self.report, &index, self.system.total_blocks(self.draft)?) {
+                Err(Error::NoGroups) => Vec::new(),
+                groups => groups?,
+            };
         let mut shown = Vec::new();
         for group in groups {
             let (is_damaged, space) =
