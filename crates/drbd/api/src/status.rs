@@ -69,6 +69,9 @@ pub struct DeviceStatus {
     /// The resync has copied everything but unreadable sectors.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_unreadable: bool,
+    /// A verify has found blocks that differ, and no resync has made them equal.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_differences: bool,
 }
 
 /// The reasons why I/O or a resync is suspended, as /proc/drbd shows them.

@@ -50,6 +50,8 @@ pub struct Device {
     pub disk: Option<Disk>,
     /// Why the comparison with the peer has detached the disk that was attached last.
     pub attach_mismatch: Option<Mismatch>,
+    /// The disk that was detached last had blocks that a verify had found to differ.
+    pub detached_with_differences: bool,
     pub peer_disk: PeerDisk,
     pub uuid_exchange: UuidExchange,
     pub exposed: ExposedData,
@@ -85,6 +87,7 @@ impl Device {
             counters: Counters::default(),
             disk: None,
             attach_mismatch: None,
+            detached_with_differences: false,
             peer_disk: PeerDisk::default(),
             uuid_exchange: UuidExchange::default(),
             exposed: ExposedData::default(),
@@ -223,12 +226,14 @@ impl Device {
         self.disk.as_ref().map_or(0, |disk| disk.bitmap.count())
     }
 
-    /// Whether the peer's disk was Inconsistent when it was last seen, even before the local disk was attached.
-    pub fn was_peer_inconsistent(&self) -> bool {
+    /// Whether the peer's disk was missing or not UpToDate when it was last seen, even before the local disk was attached.
+    pub fn was_peer_stale(&self) -> bool {
         match self.state.pdsk {
-            D::Inconsistent => true,
-            D::Consistent | D::UpToDate => false,
-            _ => self.disk.as_ref().is_some_and(|disk| disk.superblock.extension.is_peer_inconsistent),
+            D::UpToDate => false,
+            D::DUnknown | D::Attaching | D::Negotiating => {
+                self.disk.as_ref().is_some_and(|disk| disk.superblock.extension.is_peer_stale)
+            }
+            _ => true,
         }
     }
 

@@ -127,6 +127,12 @@ pub enum AdminCommand {
         volume: u16,
         resize_params: ResizeParams,
     },
+    /// Changes nothing. `Resize` is answered before the peer has reported its size; this is refused with
+    /// `IN_TRANSIENT_STATE` until the size is settled. If that is still `former_sectors`, a warning says why.
+    ResizeOutcome {
+        volume: u16,
+        former_sectors: u64,
+    },
     /// Detaches the disk at once without asking the peer, even if it holds the only UpToDate data.
     ForceDetach {
         volume: u16,
@@ -214,6 +220,7 @@ impl AdminCommand {
             | Self::Detach { volume }
             | Self::DetachForDown { volume }
             | Self::Resize { volume, .. }
+            | Self::ResizeOutcome { volume, .. }
             | Self::ForceDetach { volume }
             | Self::DiskOptions { volume, .. }
             | Self::Primary { volume, .. }
@@ -241,6 +248,7 @@ impl AdminCommand {
         !matches!(
             self,
             Self::AttachOutcome { .. }
+                | Self::ResizeOutcome { .. }
                 | Self::DiskOptions { .. }
                 | Self::Connect { .. }
                 | Self::NetOptions(_)

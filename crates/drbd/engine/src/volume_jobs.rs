@@ -28,6 +28,7 @@ pub(crate) enum FollowUp {
     CallHandler(Handler),
     UnfenceIfInSync,
     DataIoFailed(SectorRange),
+    VerifyReadFailed(SectorRange),
     DiskFailed,
     ProtocolError(&'static str),
 }
@@ -79,6 +80,7 @@ impl VolumeJobs<'_> {
                 FollowUp::CallHandler(handler) => self.handler_runner().call(handler, volume),
                 FollowUp::UnfenceIfInSync => self.fencer().unfence_if_in_sync(volume),
                 FollowUp::DataIoFailed(range) => self.disk_failures().data_io_failed(volume, range),
+                FollowUp::VerifyReadFailed(range) => self.disk_failures().verify_read_failed(volume, range),
                 FollowUp::DiskFailed => self.disk_failures().disk_failed(volume),
                 FollowUp::ProtocolError(why) => self.teardown().protocol_error(why),
             }

@@ -17,6 +17,16 @@ pub struct Reporter {
     tls_failure: Option<String>,
 }
 
+/// Whether a volume has a split brain.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Split {
+    No,
+    /// The volume has continued alone, and another one's split brain has ended the handshake, possibly before this
+    /// one was compared. `--discard-my-data` applies to both.
+    Possible,
+    Found,
+}
+
 impl Reporter {
     /// Records a TLS failure. Only the first of a series is logged.
     pub fn tls_failed(&mut self, why: &tls::Error) {
@@ -48,10 +58,17 @@ impl Reporter {
         let is_apart =
             |d: &DeviceStatus| !d.connection.is_connected() || d.disk.min(d.peer_disk) < D::Inconsistent;
         self.split_brains.retain(|minor| devices.iter().any(|d| d.minor == *minor && is_apart(d)));
-        devices
-            .iter()
-            .map(|device| describe(resource, device, self.split_brains.contains(&device.minor)))
-            .collect()
+        let split_of = |device: &DeviceStatus| {
+            let has_own_generation = !device.connection.is_connected() && device.uuids[1] != 0;
+            if self.split_brains.contains(&device.minor) {
+                Split::Found
+            } else if has_own_generation && !self.split_brains.is_empty() {
+                Split::Possible
+            } else {
+                Split::No
+            }
+        };
+        devices.iter().map(|device| describe(resource, device, split_of(device))).collect()
     }
 
     /// Publishes the current status, which emits an event for each change.
@@ -69,7 +86,8 @@ pub fn publish(resource: &str, volumes: Vec<Subject>) {
     volumes.into_iter().for_each(observe::publish);
 }
 
-fn describe(resource: &ResourceStatus, device: &DeviceStatus, is_split: bool) -> Subject {
+fn describe(resource: &ResourceStatus, device: &DeviceStatus, split: Split) -> Subject {
+    let is_split = split != Split::No;
     let DeviceStatus { volume, minor, connection, role, peer_role, disk, peer_disk, .. } = *device;
     let state = format!("{connection}, {role}/{peer_role}, {disk}/{peer_disk}");
     let mut subject = Subject::new(Kind::Mirror, format!("{}/{volume}", resource.name), state);
@@ -90,11 +108,19 @@ fn describe(resource: &ResourceStatus, device: &DeviceStatus, is_split: bool) ->
         subject.raise(&condition::MIRROR_SPLIT_BRAIN, reason);
     } else if is_split {
         let changed = bytes(device.counters.out_of_sync_kib << 10);
-        let reason = format!("both nodes were Primary while disconnected; {changed} changed here");
+        let reason = if split == Split::Found {
+            format!("both nodes were Primary while disconnected; {changed} changed here")
+        } else {
+            format!(
+                "another volume has a split brain; {changed} changed here, which discarding gives up if the peer \
+                 was Primary too, even without a write"
+            )
+        };
         subject.raise(&condition::MIRROR_SPLIT_BRAIN, reason);
     } else {
         check_replication(&mut subject, resource, device);
     }
+    check_differences(&mut subject, device);
     if !is_split || !connection.is_connected() {
         check_disks(&mut subject, device);
     }
@@ -169,6 +195,27 @@ fn check_disks(subject: &mut Subject, device: &DeviceStatus) {
         subject.raise(&condition::MIRROR_NO_DATA, reason);
     } else if is_unused || is_established(device) && disk.min(peer_disk) < D::UpToDate {
         subject.raise(&condition::MIRROR_DISK_DEGRADED, reason);
+        if device.has_differences {
+            let action = "Before `drbdadm adjust`, save the blocks that differ from both backing devices: the resync \
+                          overwrites those of the disk that is not UpToDate.";
+            advise(subject, &condition::MIRROR_DISK_DEGRADED, action);
+        }
+    }
+}
+
+/// Replaces the general advice of a condition that has been raised.
+fn advise(subject: &mut Subject, code: &condition::Code, action: &str) {
+    for raised in subject.conditions.iter_mut().filter(|raised| raised.code == code.code) {
+        action.clone_into(&mut raised.action);
+    }
+}
+
+/// Keeps the findings of a verify visible while a disk or the connection is missing.
+fn check_differences(subject: &mut Subject, device: &DeviceStatus) {
+    let is_apart = is_established(device) && device.disk.min(device.peer_disk) < D::UpToDate;
+    if device.has_differences && (is_apart || !device.connection.is_connected()) {
+        let reason = "a verify has found blocks that differ, and either disk may have the only sound copy";
+        subject.raise(&condition::MIRROR_OUT_OF_SYNC, reason);
     }
 }
 
@@ -192,6 +239,14 @@ fn check_sectors(subject: &mut Subject, device: &DeviceStatus) {
         )
     };
     subject.raise(&condition::MIRROR_UNREADABLE, reason);
+    if device.connection.is_connected() {
+        let whose = if device.disk == D::UpToDate { "the peer's" } else { "this node's" };
+        let action = format!(
+            "Keep both disks, and overwrite nothing yet: {whose} backing device may still have the data. Copy it \
+             from there, as \"An unreadable sector\" in failures-drbd.md describes."
+        );
+        advise(subject, &condition::MIRROR_UNREADABLE, &action);
+    }
 }
 
 fn check_suspension(subject: &mut Subject, device: &DeviceStatus) {
@@ -218,4 +273,56 @@ fn measure(subject: &mut Subject, device: &DeviceStatus) {
     subject.measure(&metric::MIRROR_RECEIVED_BYTES, counters.received_kib << 10);
     subject.measure(&metric::MIRROR_ACTIVITY_LOG_WRITES, counters.al_writes);
     subject.measure(&metric::MIRROR_PENDING_REQUESTS, counters.pending);
+}
+
+#[cfg(test)]
+mod tests {
+    use observe::Condition;
+    use units::SectorRange;
+
+    use super::*;
+
+    /// Returns a resource with an UpToDate volume for each connection state and state of the peer's disk.
+    fn resource(states: &[(C, D)]) -> ResourceStatus {
+        let mut engine = drbd_engine::Resource::new("r0", Box::new(|bytes: &mut [u8]| bytes.fill(1)));
+        assert!((0..states.len() as u16).all(|volume| engine.add_volume(volume, volume.into())));
+        let mut status = engine.status();
+        for (device, &(connection, peer_disk)) in status.devices.iter_mut().zip(states) {
+            (device.connection, device.disk, device.peer_disk) = (connection, D::UpToDate, peer_disk);
+        }
+        status
+    }
+
+    fn raised<'s>(subject: &'s Subject, code: &condition::Code) -> Option<&'s Condition> {
+        subject.conditions.iter().find(|raised| raised.code == code.code)
+    }
+
+    #[test]
+    fn differences_stay_visible_without_the_peers_disk() {
+        let mut status = resource(&[(C::Connected, D::Diskless), (C::StandAlone, D::DUnknown)]);
+        status.devices.iter_mut().for_each(|device| device.has_differences = true);
+        let subjects = Reporter::default().subjects(&status);
+        assert!(subjects.iter().all(|subject| raised(subject, &condition::MIRROR_OUT_OF_SYNC).is_some()));
+        assert!(raised(&subjects[0], &condition::MIRROR_DISK_DEGRADED).unwrap().action.starts_with("Before"));
+    }
+
+    #[test]
+    fn the_advice_for_an_unreadable_sector_names_the_targets_disk() {
+        let mut status = resource(&[(C::SyncSource, D::Inconsistent), (C::SyncTarget, D::UpToDate)]);
+        status.devices[1].disk = D::Inconsistent;
+        status.devices.iter_mut().for_each(|device| device.unreadable = vec![SectorRange::new(8, 8)]);
+        let subjects = Reporter::default().subjects(&status);
+        for (subject, whose) in subjects.iter().zip(["the peer's backing", "this node's backing"]) {
+            assert!(raised(subject, &condition::MIRROR_UNREADABLE).unwrap().action.contains(whose));
+        }
+    }
+
+    #[test]
+    fn a_split_brain_is_shown_for_every_volume_that_discarding_may_cost() {
+        let mut status = resource(&[(C::StandAlone, D::DUnknown); 3]);
+        status.devices[1].uuids[1] = 0x10;
+        let mut reporter = Reporter { split_brains: [0].into(), ..Reporter::default() };
+        let is_split = |subject: &Subject| raised(subject, &condition::MIRROR_SPLIT_BRAIN).is_some();
+        assert_eq!(reporter.subjects(&status).iter().map(is_split).collect::<Vec<_>>(), [true, true, false]);
+    }
 }

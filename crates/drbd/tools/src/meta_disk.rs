@@ -6,6 +6,7 @@ mod conversion;
 mod create;
 mod dump;
 mod existing_data;
+mod extension_text;
 pub mod generations;
 pub mod last_known;
 mod locate;

@@ -65,7 +65,8 @@ fn a_second_growth_finds_the_current_meta_data_on_both_nodes() {
     grow(16);
     pair.mirror(&quick_resource().replace("/dev/xvdb1", "/root/disk").replace("/dev/xvdf1", "/root/disk"));
     grow(32);
-    lab.inside("drbd0", "drbdadm -- --assume-clean resize r0");
+    let bytes = lab.inside("drbd0", "drbdadm -- --assume-clean resize r0 && blockdev --getsize64 /dev/drbd0");
+    assert!(bytes.trim().parse::<u64>().unwrap() > 31 << 20, "{bytes}");
     for server in SERVERS {
         lab.wait_until(TIMEOUT, server, &format!("grep ^{} /var/lib/drbd/drbd-minor-0.lkbd", 32 << 20));
         lab.inside(server, &format!("cmp -n 4096 -i {}:0 /root/disk /dev/zero", (16 << 20) - 4096));

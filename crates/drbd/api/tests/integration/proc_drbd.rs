@@ -77,6 +77,7 @@ fn parse(text: &str) -> ResourceStatus {
             is_recovering: false,
             unreadable: Vec::new(),
             awaits_unreadable: false,
+            has_differences: false,
             sync: text.contains("finish:").then(|| parse_progress(text)),
         }],
     }

@@ -55,6 +55,11 @@ impl Commands<'_> {
             AdminCommand::Resize { volume, resize_params } => {
                 self.resizer().resize(ticket, volume, resize_params)
             }
+            AdminCommand::ResizeOutcome { volume, former_sectors } => {
+                let outcome =
+                    self.devices[volume].resize_outcome(self.connection.incarnation(), former_sectors);
+                self.ctx.reply(ticket, outcome);
+            }
             AdminCommand::DiskOptions { volume, options } => {
                 let device = &mut self.devices[volume];
                 if let Some(disk) = &mut device.disk {

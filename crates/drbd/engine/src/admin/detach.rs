@@ -35,9 +35,11 @@ impl Detacher<'_> {
 
     pub(super) fn check_giving_up(&self, volume: u16) -> Result<(), Refusal> {
         let device = &self.devices[volume];
-        let Some(disk) = &device.disk else { return Ok(()) };
+        if device.disk.is_none() {
+            return Ok(());
+        }
         self.check_detach(volume).map_err(refused)?;
-        if disk.superblock.extension.has_differences && device.state().disk > D::Inconsistent {
+        if device.has_differences() && device.state().disk > D::Inconsistent {
             let detail = "a verify has found blocks that differ, and this disk may have the only sound copy; the log \
                           names them. Make the node with the sound disk Primary, and disconnect and connect it. If \
                           this disk is the damaged one, use `detach --force`";

@@ -64,6 +64,7 @@ impl Device {
             is_recovering: false,
             unreadable: self.unreadable_sectors(),
             awaits_unreadable: self.awaits_unreadable_blocks(),
+            has_differences: self.has_differences(),
             sync: self.verify_progress(now).or_else(|| {
                 self.resync.running().map(|resync| {
                     let is_target = self.state().conn == ConnectionState::SyncTarget;

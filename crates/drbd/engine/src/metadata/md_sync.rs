@@ -40,11 +40,11 @@ impl Device {
     fn refresh_superblock(&mut self) {
         let flags = self.meta_flags();
         let size = self.size_sectors();
-        let is_peer_inconsistent = self.was_peer_inconsistent();
+        let is_peer_stale = self.was_peer_stale();
         let Some(disk) = &mut self.disk else { return };
         let before = disk.superblock.clone();
         disk.superblock.flags = flags;
-        disk.superblock.extension.is_peer_inconsistent = is_peer_inconsistent;
+        disk.superblock.extension.is_peer_stale = is_peer_stale;
         disk.superblock.extension.has_differences &= disk.bitmap.count() != 0;
         disk.superblock.uuids = disk.uuids.0;
         if size != 0 {

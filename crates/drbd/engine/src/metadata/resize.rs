@@ -49,6 +49,39 @@ impl Device {
         Ok(())
     }
 
+    /// Answers [`ResizeOutcome`](crate::event::AdminCommand::ResizeOutcome).
+    pub(crate) fn resize_outcome(
+        &self,
+        incarnation: u64,
+        former_sectors: u64,
+    ) -> Result<Vec<String>, Refusal> {
+        if self.resize.is_unsettled(incarnation) {
+            let detail = "the peer has not reported its size, so the outcome is unknown; compare the device's size \
+                          on both nodes";
+            return Err(Refusal { code: code::IN_TRANSIENT_STATE, detail: detail.to_owned() });
+        }
+        let size = self.size_sectors();
+        if size != former_sectors {
+            return Ok(Vec::new());
+        }
+        let Some(disk) = &self.disk else { return Err(refused(code::NO_DISK)) };
+        let (own, peer) = (disk.capacity_sectors(), self.peer_disk.sectors());
+        let why = if disk.options.size_sectors == size {
+            "that is the configured `size`"
+        } else if self.state().conn < C::Connected {
+            "the peer is not connected"
+        } else if peer == 0 {
+            "the peer has no disk"
+        } else if own > size {
+            "the peer's disk has no room for more; enlarge it too"
+        } else if peer > size {
+            "this node's disk has no room for more; enlarge it too"
+        } else {
+            "neither disk has room for more"
+        };
+        Ok(vec![format!("drbd{}: the size is unchanged at {size} sectors: {why}", self.minor())])
+    }
+
     /// Applies the new size and layout in memory, and returns the metadata job that makes them durable.
     /// Returns `None` without a disk.
     fn apply_resize(&mut self, plan: ResizePlan) -> Option<Vec<MetaStep>> {
@@ -272,6 +305,7 @@ impl Resizer<'_> {
             let mut sizes = device.sizes(&connection.agreed(), flags);
             // A current size of 0 makes the peer reply with its own size.
             sizes.c_size = 0;
+            device.resize.peer_asked(connection.incarnation());
             connection.send(ctx, volume, drbd_format::wire::Packet::Sizes(sizes), None);
         }
         self.ctx.reply(ticket, Ok(Vec::new()));

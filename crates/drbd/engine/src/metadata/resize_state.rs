@@ -69,6 +69,8 @@ pub struct ResizeState {
     /// The device grew while a disk was detached, so the resync of the added space waits until both disks are
     /// attached (`RESYNC_AFTER_NEG`).
     awaits_disks: bool,
+    /// The incarnation of the connection on which a command has asked for the peer's size, until that is applied.
+    asked_on: Option<u64>,
 }
 
 impl ResizeState {
@@ -117,6 +119,19 @@ impl ResizeState {
 
     pub fn next_command(&mut self) -> Option<(CommandId, ResizeParams)> {
         self.queued.pop_front()
+    }
+
+    pub fn peer_asked(&mut self, incarnation: u64) {
+        self.asked_on = Some(incarnation);
+    }
+
+    pub fn peer_answered(&mut self) {
+        self.asked_on = None;
+    }
+
+    /// Whether an earlier command may still change the size. `incarnation` is that of the current connection.
+    pub fn is_unsettled(&self, incarnation: u64) -> bool {
+        self.is_active() || self.asked_on == Some(incarnation)
     }
 
     /// Postpones the resync of added space until the peer reports its new size.

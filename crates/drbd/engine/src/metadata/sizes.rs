@@ -170,6 +170,7 @@ impl Resizer<'_> {
         if device.state().conn <= C::WFReportParams || peer_sizes.incarnation != connection.incarnation() {
             return;
         }
+        device.resize.peer_answered();
         if peer_sizes.c_size != device.size_sectors() || disk_changed {
             connection.account_reply(0);
             device.send_sizes_with(ctx, connection, peer_sizes.flags);

@@ -38,6 +38,8 @@ pub struct AppRead {
     pub range: SectorRange,
     /// The requests that fetch this read's data from the peer, or `None` if the local disk serves it.
     pub remote: Option<RemoteRead>,
+    /// The local disk has failed this read, so it is not asked again if the peer refuses.
+    pub has_failed_locally: bool,
     /// When the read was submitted.
     pub started_at: Instant,
 }

@@ -147,8 +147,11 @@ impl Completions<'_> {
         let device = &self.devices[volume];
         let range = device.requests.read_range(tag);
         if device.has_only_good_disk() {
-            self.disk_failures().only_disk_failed_read(volume, range);
+            self.disk_failures().kept_disk_failed_read(volume, range);
             self.metadata_writer().when_durable(volume, OnDurable::FailRead { tag });
+        } else if device.keeps_unreadable_disk() {
+            self.disk_failures().kept_disk_failed_read(volume, range);
+            self.reader().redirect_local_read(volume, tag);
         } else {
             self.disk_failures().data_io_failed(volume, range);
             self.reader().restart_local_read(volume, tag);

@@ -1,7 +1,7 @@
 //! Handling of a failing backing device: `on-io-error` and `disk-timeout`.
 //!
 //! An error on user data may be passed on without detaching. An error on metadata always detaches the disk.
-//! `read_errors` has the exception for the only UpToDate disk.
+//! `read_errors` has the exceptions.
 //! Upstream: `__drbd_chk_io_error_` (drbd_int.h).
 
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
@@ -124,6 +124,7 @@ impl DiskFailures<'_> {
             }
         }
         let waiting = device.disk.as_mut().map(|disk| disk.activity_log.abandon()).unwrap_or_default();
+        device.detached_with_differences = device.has_differences();
         device.disk = None;
         device.set_fences(false);
         let state = device.state();

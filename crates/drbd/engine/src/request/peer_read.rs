@@ -197,9 +197,10 @@ impl PeerReader<'_> {
     pub(super) fn peer_read_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         let inspection = self.inspection_for(volume, tag, outcome);
         let device = &mut self.devices[volume];
-        let Some(PeerRead { range, .. }) = device.peer_reads.get(tag) else { return };
-        if outcome.is_err() && device.has_only_good_disk() {
-            self.disk_failures().only_disk_failed_read(volume, range);
+        let Some(PeerRead { range, kind, .. }) = device.peer_reads.get(tag) else { return };
+        // A verify gets the digest of no data instead of a refusal, so that both nodes record a difference.
+        if outcome.is_err() && kind != ReadKind::Verify && device.keeps_unreadable_disk() {
+            self.disk_failures().kept_disk_failed_read(volume, range);
             return self.refuse_bad_sectors(volume, tag);
         }
         if let Some(inspection) = inspection {
@@ -209,7 +210,9 @@ impl PeerReader<'_> {
         } else {
             self.finish_peer_read(volume, tag, outcome.is_ok().then_some(ReadReply::Data));
         }
-        if outcome.is_err() {
+        if outcome.is_err() && kind == ReadKind::Verify {
+            self.disk_failures().verify_read_failed(volume, range);
+        } else if outcome.is_err() {
             self.volume_jobs().resync(volume, |resync| resync.block_failed(range));
             self.disk_failures().data_io_failed(volume, range);
         }

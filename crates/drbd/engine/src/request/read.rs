@@ -61,7 +61,7 @@ impl Reader<'_> {
         // Only protocol C guarantees that every completed write is on the peer's disk.
         let is_equal = can_read_remotely && connection.options().protocol == ReplicationProtocol::C;
         if !can_read_locally || (is_equal && device.prefers_peer(range)) {
-            return self.read_remotely(volume, tag, request, range);
+            return self.read_remotely(volume, tag, request, range, false);
         }
         self.read_locally(volume, tag, request, range);
     }
@@ -70,7 +70,10 @@ impl Reader<'_> {
     fn read_locally(&mut self, volume: u16, tag: Tag, request: IoRequestId, range: SectorRange) {
         let Self { devices, ctx, .. } = self;
         let device = &mut devices[volume];
-        device.requests.begin_read(tag, AppRead { request, range, remote: None, started_at: ctx.now });
+        device.requests.begin_read(
+            tag,
+            AppRead { request, range, remote: None, has_failed_locally: false, started_at: ctx.now },
+        );
         device.disk_ops.start(tag, DiskOpKind::Read);
         device.counters.disk_read_kib += range.bytes() / 1024;
         device.load.record(range);
@@ -90,6 +93,16 @@ impl Reader<'_> {
         self.begin_read(volume, read.request, read.range);
     }
 
+    /// Sends a read that the local disk has failed to the peer, although that disk stays UpToDate.
+    pub(super) fn redirect_local_read(&mut self, volume: u16, tag: Tag) {
+        if !self.connection.is_open() {
+            return self.fail_local_read(volume, tag);
+        }
+        let read = self.devices[volume].requests.finish_read(tag);
+        let tag = self.ctx.tag();
+        self.read_remotely(volume, tag, read.request, read.range, true);
+    }
+
     pub(super) fn fail_local_read(&mut self, volume: u16, tag: Tag) {
         let read = self.devices[volume].requests.finish_read(tag);
         self.ctx.fail_request(volume, read.request, None, RequestError::Io);
@@ -102,7 +115,14 @@ impl Reader<'_> {
     }
 
     /// Sends an application read to the peer.
-    fn read_remotely(&mut self, volume: u16, tag: Tag, request: IoRequestId, range: SectorRange) {
+    fn read_remotely(
+        &mut self,
+        volume: u16,
+        tag: Tag,
+        request: IoRequestId,
+        range: SectorRange,
+        has_failed_locally: bool,
+    ) {
         let Self { devices, ctx, connection, .. } = self;
         let device = &mut devices[volume];
         let sectors_max = u64::from(connection.agreed().bio_bytes_max()) / 512;
@@ -113,7 +133,13 @@ impl Reader<'_> {
         }
         device.requests.begin_read(
             tag,
-            AppRead { request, range, remote: Some(RemoteRead::new(&pieces)), started_at: ctx.now },
+            AppRead {
+                request,
+                range,
+                remote: Some(RemoteRead::new(&pieces)),
+                has_failed_locally,
+                started_at: ctx.now,
+            },
         );
     }
 
@@ -153,6 +179,7 @@ impl Reader<'_> {
         let slices: Vec<Slice> = answers.slices().collect();
         match slices.as_slice() {
             _ if answers.is_refused()
+                && !read.has_failed_locally
                 && device.state().disk == D::UpToDate
                 && !device.has_lost(read.range) =>
             {

@@ -1,7 +1,8 @@
-//! Read errors on the only UpToDate disk.
+//! Read errors on a disk that may have the only sound copy of other blocks.
 //!
-//! Detaching that disk would turn one bad sector into the loss of the whole device. So it stays attached, whatever
-//! `on-io-error` says, for as long as it accepts writes. (Upstream applies `on-io-error`.)
+//! That is the only UpToDate disk, and either disk during a verify or after it has found differences. Detaching it
+//! would turn one bad sector into the loss of those blocks. So it stays attached, whatever `on-io-error` says, for as
+//! long as it accepts writes. (Upstream applies `on-io-error`.)
 
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use units::SectorRange;
@@ -15,12 +16,27 @@ use crate::metadata::lost_sectors::merged;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::io_error::CALL_HANDLER;
 use crate::request::unreadable::Finding;
+use crate::verify::run::is_verifying;
 
 impl Device {
     /// Whether the local disk is UpToDate, and no connected peer's is.
     pub(crate) fn has_only_good_disk(&self) -> bool {
         let state = self.state();
         state.disk == D::UpToDate && (state.conn < C::Connected || state.pdsk != D::UpToDate)
+    }
+
+    /// Whether a verify has found blocks that differ, and no resync has made them equal.
+    pub(crate) fn has_differences(&self) -> bool {
+        self.disk
+            .as_ref()
+            .map_or(self.detached_with_differences, |disk| disk.superblock.extension.has_differences)
+    }
+
+    /// Whether the local disk stays attached after a read error.
+    pub(crate) fn keeps_unreadable_disk(&self) -> bool {
+        let state = self.state();
+        let is_peer_doubted = is_verifying(state.conn) || self.has_differences();
+        self.has_only_good_disk() || state.disk == D::UpToDate && is_peer_doubted
     }
 
     /// Whether the local disk has stale data in `range`, although it may be UpToDate.
@@ -43,12 +59,22 @@ impl Device {
 }
 
 impl DiskFailures<'_> {
-    /// Handles a failed read on the only UpToDate disk. Probes find the blocks, and a superblock write tests the
+    /// Handles a failed read on a disk that stays attached. Probes find the blocks, and a superblock write tests the
     /// disk as a whole.
-    pub(crate) fn only_disk_failed_read(&mut self, volume: u16, range: SectorRange) {
+    pub(crate) fn kept_disk_failed_read(&mut self, volume: u16, range: SectorRange) {
         let disk = self.devices[volume].disk.as_mut().expect("an UpToDate disk is attached");
         disk.unreadable.suspect(range);
         disk.mark_dirty();
+    }
+
+    /// Handles a failed read of a verify, which may have been aborted meanwhile.
+    pub(crate) fn verify_read_failed(&mut self, volume: u16, range: SectorRange) {
+        let device = &self.devices[volume];
+        if device.state().disk != D::UpToDate {
+            self.disk_failed(volume);
+        } else if range.end() <= device.size_sectors() {
+            self.kept_disk_failed_read(volume, range);
+        }
     }
 
     /// Reads the next block that may be unreadable, or may have recovered.
@@ -78,7 +104,7 @@ impl DiskFailures<'_> {
                 .info(format_args!("drbd{minor}: the block at sector {sector} is readable again"));
         }
         let text = format!(
-            "drbd{minor}: I/O error on the only UpToDate disk, which stays attached: \
+            "drbd{minor}: I/O error on a disk that stays attached: \
              the block at sector {sector} is unreadable until it is written"
         );
         self.ctx.log(Level::Error, text);

@@ -1,4 +1,4 @@
-//! [`UnreadableBlocks`]: the blocks that the only UpToDate disk has failed to read.
+//! [`UnreadableBlocks`]: the blocks that a disk has failed to read without being detached.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -67,9 +67,9 @@ impl ResyncCommands<'_> {
         if !alone && os.conn < C::Connected {
             return Err(refused(code::NEED_CONNECTION));
         }
-        if alone && ns.disk < os.disk && device.was_peer_inconsistent() {
-            let detail = "the peer's disk was Inconsistent when it was last seen, so this is the only whole copy; \
-                          to discard it anyway, detach it and run create-md";
+        if alone && ns.disk < os.disk && device.was_peer_stale() {
+            let detail = "the peer's disk was not UpToDate when it was last seen, so this may be the only whole copy; \
+                          connect first, or to discard it anyway, detach it and run create-md";
             return Err(Refusal { code: code::NO_UP_TO_DATE_DISK, detail: detail.to_owned() });
         }
         if let Some(error_code) = os.full_resync_error(side) {

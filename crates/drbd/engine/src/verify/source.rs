@@ -105,7 +105,7 @@ impl Verifier<'_> {
                     self.send_result(range, false);
                 }
                 if outcome.is_err() {
-                    self.then.push(FollowUp::DiskFailed);
+                    self.then.push(FollowUp::VerifyReadFailed(range));
                 }
             }
         }

@@ -14,7 +14,7 @@ const MAGIC: u32 = 0x4c4b_5354;
 
 const ERASED_ON_MOVE: u16 = 1;
 
-const PEER_INCONSISTENT: u16 = 2;
+const PEER_STALE: u16 = 2;
 
 const DIFFERENCES: u16 = 4;
 
@@ -40,8 +40,8 @@ pub struct Extension {
     /// The superblock's writer clears this flag before it moves the metadata. So a superblock that has it is not a
     /// copy that an online resize has left behind.
     pub is_erased_on_move: bool,
-    /// The peer's disk was Inconsistent when it was last seen. `PEER_OUT_DATED` does not tell that from Outdated.
-    pub is_peer_inconsistent: bool,
+    /// The peer's disk was not UpToDate when it was last seen. `PEER_OUT_DATED` does not cover a missing disk.
+    pub is_peer_stale: bool,
     /// A verify has found blocks that differ, and no resync has made them equal. The bitmap does not tell them from writes.
     pub has_differences: bool,
     /// The sectors that the sync source could not read. Their content on this disk is stale.
@@ -60,9 +60,9 @@ impl Extension {
         assert!(self.lost.len() <= Self::LOST_RANGES_MAX, "{} lost ranges do not fit", self.lost.len());
         on_disk.magic.set(MAGIC);
         let erased_on_move = if self.is_erased_on_move { ERASED_ON_MOVE } else { 0 };
-        let peer_inconsistent = if self.is_peer_inconsistent { PEER_INCONSISTENT } else { 0 };
+        let peer_stale = if self.is_peer_stale { PEER_STALE } else { 0 };
         let differences = if self.has_differences { DIFFERENCES } else { 0 };
-        on_disk.flags.set(erased_on_move | peer_inconsistent | differences);
+        on_disk.flags.set(erased_on_move | peer_stale | differences);
         on_disk.lost_count.set(self.lost.len() as u16);
         for (slot, range) in on_disk.lost.iter_mut().zip(&self.lost) {
             slot.start.set(range.start);
@@ -89,7 +89,7 @@ impl Extension {
         });
         Ok(Self {
             is_erased_on_move: on_disk.flags.get() & ERASED_ON_MOVE != 0,
-            is_peer_inconsistent: on_disk.flags.get() & PEER_INCONSISTENT != 0,
+            is_peer_stale: on_disk.flags.get() & PEER_STALE != 0,
             has_differences: on_disk.flags.get() & DIFFERENCES != 0,
             lost: lost.collect(),
         })
@@ -108,7 +108,7 @@ mod tests {
         assert!(block.encode()[96..].iter().all(|&byte| byte == 0));
         let lost = (0..Extension::LOST_RANGES_MAX as u64).map(|at| SectorRange::new(at * 100, 8)).collect();
         block.extension =
-            Extension { is_erased_on_move: true, is_peer_inconsistent: true, has_differences: true, lost };
+            Extension { is_erased_on_move: true, is_peer_stale: true, has_differences: true, lost };
         let mut bytes = block.encode();
         assert!(bytes[512..].iter().all(|&byte| byte == 0));
         assert_eq!(SuperBlock::decode(&bytes), Ok(block));

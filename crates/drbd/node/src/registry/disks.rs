@@ -4,18 +4,19 @@ use std::time::{Duration, Instant};
 
 use drbd_api::admin::{Command, DiskOptions, ResizeParams};
 use drbd_api::code::IN_TRANSIENT_STATE;
+use drbd_api::status::DeviceStatus;
 use drbd_engine::event::AdminCommand;
 use drbd_format::names::{DiskState, Role};
 
 use super::{Registry, code, execute, refused};
 use crate::backing;
-use crate::resource_thread::{self, Outcome, ThreadHandle};
+use crate::resource_thread::{Outcome, ThreadCommand, ThreadHandle};
 use crate::restart;
 
-/// How long an attach waits for the comparison with the peer's disk. By default a silent peer is dropped sooner.
-const COMPARISON_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long an attach or a resize waits for the peer's answer. By default a silent peer is dropped sooner.
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(30);
 
-const COMPARISON_POLL: Duration = Duration::from_millis(10);
+const OUTCOME_POLL: Duration = Duration::from_millis(10);
 
 impl Registry {
     pub(super) fn disk_options(&self, minor: u32, options: DiskOptions) -> Outcome {
@@ -34,15 +35,30 @@ impl Registry {
         Ok(outcome)
     }
 
+    /// Resizes a volume, and returns once the peer has answered and a Primary's block device has the new size. The
+    /// wait does not hold the resource's lock, so that a `disconnect` can end it.
     pub(super) fn resize(&self, minor: u32, params: ResizeParams) -> Outcome {
         let (entry, volume) = self.find_minor(minor)?;
+        let thread = &entry.thread;
         let mut config = entry.config.lock();
-        let outcome = execute(&entry.thread, AdminCommand::Resize { volume, resize_params: params }, None)?;
+        let former_sectors = device_status(thread, volume).map_or(0, |device| device.size_sectors);
+        let mut warnings =
+            execute(&entry.thread, AdminCommand::Resize { volume, resize_params: params }, None)?;
         if let Some((_, Some(Command::Attach { options, .. }))) = config.record.minors.get_mut(&minor) {
             options.size_sectors = params.size_sectors;
         }
         self.handover.store_resource(&config.record);
-        Ok(outcome)
+        drop(config);
+        warnings.extend(await_outcome(thread, || AdminCommand::ResizeOutcome { volume, former_sectors })?);
+        if device_status(thread, volume).is_some_and(|device| device.role == Role::Primary)
+            && let Some(resizer) = thread.request(|reply| ThreadCommand::Resizer { volume, reply }).flatten()
+        {
+            resizer().map_err(|error| {
+                let detail = format!("the volume has its new size, but its block device does not: {error}");
+                refused(code::INTERRUPTED, detail)
+            })?;
+        }
+        Ok(warnings)
     }
 
     /// Attaches a disk, and succeeds only if the comparison with the peer's lets it stay. The wait does not hold the
@@ -50,17 +66,8 @@ impl Registry {
     pub(super) fn attach_and_compare(&self, minor: u32, command: Command) -> Outcome {
         let warnings = self.attach(minor, command)?;
         let (entry, volume) = self.find_minor(minor)?;
-        let began = Instant::now();
-        let refusal = loop {
-            match execute(&entry.thread, AdminCommand::AttachOutcome { volume }, None) {
-                Ok(_) => return Ok(warnings),
-                Err(refusal)
-                    if refusal.code == IN_TRANSIENT_STATE && began.elapsed() < COMPARISON_TIMEOUT =>
-                {
-                    std::thread::sleep(COMPARISON_POLL)
-                }
-                Err(refusal) => break refusal,
-            }
+        let Err(refusal) = await_outcome(&entry.thread, || AdminCommand::AttachOutcome { volume }) else {
+            return Ok(warnings);
         };
         // The next worker must not repeat an attach that was refused.
         let mut config = entry.config.lock();
@@ -125,8 +132,25 @@ impl Registry {
     }
 }
 
+/// Repeats a query until its answer is no longer `IN_TRANSIENT_STATE`, or the timeout has passed.
+fn await_outcome(thread: &ThreadHandle, query: impl Fn() -> AdminCommand) -> Outcome {
+    let began = Instant::now();
+    loop {
+        match execute(thread, query(), None) {
+            Err(refusal) if refusal.code == IN_TRANSIENT_STATE && began.elapsed() < OUTCOME_TIMEOUT => {
+                std::thread::sleep(OUTCOME_POLL)
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+fn device_status(thread: &ThreadHandle, volume: u16) -> Option<DeviceStatus> {
+    thread.request(ThreadCommand::Status)?.devices.into_iter().find(|device| device.volume == volume)
+}
+
 fn has_disk(thread: &ThreadHandle, volume: u16) -> bool {
-    thread.request(resource_thread::ThreadCommand::Status).is_some_and(|status| {
+    thread.request(ThreadCommand::Status).is_some_and(|status| {
         status.role != Role::Unknown
             && status.devices.iter().any(|d| d.volume == volume && d.disk != DiskState::Diskless)
     })

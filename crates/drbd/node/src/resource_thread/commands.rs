@@ -83,6 +83,11 @@ pub enum ThreadCommand {
         volume: u16,
         resizer: Resizer,
     },
+    /// Replies with the object that `SetResizer` has registered, if there is one.
+    Resizer {
+        volume: u16,
+        reply: Sender<Option<Resizer>>,
+    },
     /// Stops serving a frontend. Replies with the frontend once its requests in flight have completed.
     RemoveFrontend {
         number: u32,
@@ -203,6 +208,9 @@ impl ResourceThread {
             }
             ThreadCommand::SetResizer { volume, resizer } => {
                 self.driver.ports.resizers.insert(volume, resizer);
+            }
+            ThreadCommand::Resizer { volume, reply } => {
+                let _ = reply.send(self.driver.ports.resizers.get(&volume).cloned());
             }
             ThreadCommand::AddFrontend { volume, number, mut front, service, reply } => {
                 // The size may have changed since the frontend was created, possibly by a previous worker.

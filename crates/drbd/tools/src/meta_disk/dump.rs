@@ -6,7 +6,7 @@ use drbd_format::meta::{Layout, MetaFlags, SuperBlock};
 use jiff::Timestamp;
 
 use super::locate::{Search, displaced};
-use super::{Failed, MetaDisk, bitmap_bytes, last_known};
+use super::{Failed, MetaDisk, bitmap_bytes, extension_text, last_known};
 
 /// Number of 64-bit words per line of the bitmap dump.
 const WORDS_PER_LINE: usize = 4;
@@ -101,12 +101,15 @@ fn write_super_block(out: &mut impl Write, block: &SuperBlock, layout: &Layout) 
     writeln!(out, "# al_offset {}", layout.al_offset_bytes)?;
     write!(out, "# bm_offset {}\n\n", layout.bm_offset_bytes)?;
     let [current, bitmap, history0, history1] = block.uuids;
-    // drbdmeta 9 prints per-peer flags here. Format v08 has none, so this is always 0.
+    // drbdmeta 9 prints 0 here, which restores as Inconsistent. The activity log is not part of a dump, so the
+    // flags must not call it clean: `apply-al` then initializes it, which drbdmeta's `restore-md` does not.
+    let flags = block.flags.without(MetaFlags::AL_CLEAN).0;
     writeln!(
         out,
         "uuid {{\n    0x{current:016X}; 0x{bitmap:016X}; 0x{history0:016X}; 0x{history1:016X};\n    flags \
-         0x00000000;\n}}"
+         0x{flags:08X};\n}}"
     )?;
+    extension_text::write(out, &block.extension)?;
     writeln!(out, "# al-extents {};", block.al_extents)?;
     writeln!(out, "la-size-sect {};", block.la_size_sectors)?;
     writeln!(out, "bm-byte-per-bit {};", block.bytes_per_bit)?;

@@ -182,12 +182,12 @@ pub fn invalidate_unless_only_copy(disk: &MetaDisk) -> Result<(), Failed> {
 /// Checks that the disk is not known to be the only whole copy.
 ///
 /// # Errors
-/// If the peer's disk was last seen Inconsistent and this one is not (status 17), or there is no valid meta-data.
+/// If the peer's disk was not UpToDate when last seen and this one is consistent (status 17), or there is no valid meta-data.
 pub fn ensure_other_copy(disk: &MetaDisk) -> Result<(), Failed> {
     let (block, _) = found(disk)?;
-    if block.flags.has(MetaFlags::CONSISTENT) && block.extension.is_peer_inconsistent {
+    if block.flags.has(MetaFlags::CONSISTENT) && block.extension.is_peer_stale {
         eprintln!(
-            "The peer's disk was Inconsistent when it was last seen, so this is the only whole copy. \
+            "The peer's disk was not UpToDate when it was last seen, so this may be the only whole copy. \
              To discard it anyway, run create-md."
         );
         return Err(Failed { status: 17 });

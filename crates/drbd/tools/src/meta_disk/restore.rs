@@ -6,9 +6,12 @@ mod tokens;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
-use drbd_format::meta::{AlSize, BYTES_PER_BIT, DiskSizes, Layout, Magic, MetaFlags, SuperBlock, TooSmall};
+use drbd_format::meta::{
+    AlSize, BYTES_PER_BIT, DiskSizes, Layout, Magic, MetaFlags, SuperBlock, TooSmall, UUID_JUST_CREATED,
+};
 
-use super::{Failed, MetaDisk, bitmap_bytes, existing_data, is_confirmed};
+use super::create::write_activity_log;
+use super::{Failed, MetaDisk, bitmap_bytes, existing_data, extension_text, is_confirmed};
 use tokens::{Lexer, SyntaxError, Token};
 
 /// The bitmap is written in chunks of this many 64-bit words.
@@ -33,6 +36,8 @@ pub struct Dump {
 pub enum DumpError {
     #[error(transparent)]
     Syntax(#[from] SyntaxError),
+    #[error("Parse error in line {0}: invalid `# lockstep` field")]
+    Extension(usize),
     #[error("dump is '{0}' you requested 'v08'.")]
     Version(String),
     #[error("Invalid value for bm-byte-per-bit: {0}; version 08 has {BYTES_PER_BIT}")]
@@ -89,9 +94,17 @@ pub fn restore_md(
         eprintln!("Bitmap info too large, truncated!");
     }
     dump.write_bitmap(disk)?;
+    // `apply-al` replays the log of a node that crashed as Primary, and must not find other data there.
+    write_activity_log(disk, &dump.layout)?;
     disk.sync()?;
     disk.write_super_block(&dump.block, &dump.layout)?;
     println!("Successfully restored meta data");
+    if !dump.block.flags.has(MetaFlags::CONSISTENT) && dump.block.uuids[0] & !1 != UUID_JUST_CREATED {
+        eprintln!(
+            "The dump's flags make this disk Inconsistent, so the peer will overwrite it. drbd-utils and earlier \
+             releases dump no flags. If the disk was UpToDate, run drbdmeta's `set-gi ::::1:1` before it connects."
+        );
+    }
     Ok(())
 }
 
@@ -165,6 +178,7 @@ impl Dump {
         let mut block = SuperBlock::fresh(&layout, device_uuid);
         block.uuids = uuids;
         block.flags = MetaFlags(flags);
+        block.extension = extension_text::parse(text).map_err(DumpError::Extension)?;
         block.magic = Magic::V08;
         block.la_size_sectors = la_size_sectors;
         block.peer_max_bio_bytes = peer_max_bio_bytes;

@@ -36,9 +36,10 @@ fn dumped(path: &Path, force: bool) -> Result<String, Failed> {
 }
 
 /// Strips `dump-md` output for comparison: removes the header with the time and command line, and the lines
-/// that went to stderr.
+/// that went to stderr. The flags are removed too, because drbdmeta prints 0 whatever they are.
 fn body(text: &str) -> String {
-    let lines = text.lines().skip(3).filter(|line| !line.starts_with("Found meta data is"));
+    let is_left_out = |line: &str| line.starts_with("Found meta data is") || line.starts_with("    flags 0x");
+    let lines = text.lines().skip(3).filter(|line| !is_left_out(line));
     lines.map(|line| format!("{line}\n")).collect()
 }
 

@@ -6,9 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use drbd_format::meta::{AlSize, LastKnown, Placement};
+use drbd_format::meta::{AlSize, Extension, LastKnown, MetaFlags, Placement, SuperBlock};
 use drbd_tools::meta_disk::last_known;
 use drbd_tools::meta_disk::{MetaDisk, apply_al, check_resize, create_md, dump_md, restore_md, verify_dump};
+use units::SectorRange;
 
 /// The minor number under which this test runs Lockstep's meta-data commands. Nothing else uses it.
 const OURS: u32 = 4051;
@@ -89,6 +90,47 @@ fn a_dump_comes_back_as_the_same_bytes() {
 }
 
 #[test]
+fn a_restore_keeps_the_state_of_the_disk() {
+    const AT: u64 = DISK_BYTES - 4096;
+    let super_block = |path: &Path| {
+        let mut bytes = [0; 4096];
+        File::open(path).unwrap().read_exact_at(&mut bytes, AT).unwrap();
+        SuperBlock::decode(&bytes).unwrap()
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let original = captured(directory.path(), "original", "md-03d-drbd0-applied");
+    let mut block = super_block(&original);
+    assert!(block.flags.has(MetaFlags::CONSISTENT.with(MetaFlags::PRIMARY_IND)));
+    let lost = vec![SectorRange::new(80, 8), SectorRange::new(800, 3)];
+    block.extension =
+        Extension { is_erased_on_move: false, is_peer_stale: true, has_differences: true, lost };
+    File::options().write(true).open(&original).unwrap().write_all_at(&block.encode(), AT).unwrap();
+    let text = dumped(&original);
+
+    let blank = |name: &str| {
+        let path = directory.path().join(name);
+        File::create(&path).unwrap().set_len(DISK_BYTES).unwrap();
+        path
+    };
+    let ours = blank("ours");
+    restore_md(&open(&ours), &mut text.as_bytes(), None, true).unwrap();
+    apply_al(&open(&ours)).unwrap();
+    let restored = super_block(&ours);
+    assert_eq!(
+        (restored.flags, restored.uuids, restored.extension),
+        (block.flags, block.uuids, block.extension)
+    );
+
+    let (theirs, file) = (blank("theirs"), directory.path().join("dump"));
+    std::fs::write(&file, &text).unwrap();
+    let Some(output) = drbdmeta(&theirs, "-", &["restore-md", file.to_str().unwrap()]) else {
+        return println!("skip a_restore_keeps_the_state_of_the_disk: needs root, loop devices and drbdmeta");
+    };
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(super_block(&theirs).flags.with(MetaFlags::AL_CLEAN), block.flags);
+}
+
+#[test]
 fn invalid_dump_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let path = captured(directory.path(), "disk", "md-03d-drbd0-applied");
@@ -103,6 +145,7 @@ fn invalid_dump_changes_nothing() {
         ("bm-byte-per-bit 4096;", "bm-byte-per-bit 8192;"),
         ("device-uuid 0x", "device-uuid 0x0"),
         ("# bits-set", "} bits-set"),
+        ("# bits-set", "# lockstep lost-sectors 18446744073709551615"),
     ] {
         let damaged = text.replacen(what, with, 1);
         assert_ne!(damaged, text, "{what}");

@@ -17,11 +17,11 @@ const IN_SYNC: (C, D, D) = (C::Connected, D::UpToDate, D::UpToDate);
 const BAD: SectorRange = SectorRange::new(4000, 8);
 const GOOD: SectorRange = SectorRange::new(4008, 8);
 
-fn device(pair: &Pair, n: usize) -> DeviceStatus {
+pub fn device(pair: &Pair, n: usize) -> DeviceStatus {
     pair.nodes[n].engine.status().devices.remove(0)
 }
 
-fn succeeds(pair: &mut Pair, n: usize, op: IoRequest) -> bool {
+pub fn succeeds(pair: &mut Pair, n: usize, op: IoRequest) -> bool {
     let request = pair.submit(n, op);
     pair.until_holds(|pair| pair.completed.iter().any(|(done, _)| *done == request));
     pair.completed.contains(&(request, true))

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use drbd_api::admin::{ConnectParams, DiskOptions, NetOptions, ReplicationProtocol, ResizeParams};
 use drbd_api::code;
 use drbd_engine::event::{AdminCommand, Event, IoRequest};
+use drbd_format::meta::MetaFlags;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{Packet, StateWord};
 use units::SectorRange;
@@ -117,6 +118,32 @@ fn the_only_good_disk_is_not_invalidated_after_a_disconnect() {
     assert_eq!(pair.run_command(0, AdminCommand::Disconnect { force: false }), 0);
     assert_eq!(pair.run_command(0, AdminCommand::Invalidate { volume: 0 }), code::NO_UP_TO_DATE_DISK);
     assert_eq!(pair.state(0), (C::StandAlone, D::UpToDate, D::Inconsistent));
+}
+
+#[test]
+fn a_disk_is_not_invalidated_if_its_peer_was_last_seen_diskless() {
+    let mut pair = Pair::in_sync(1);
+    assert_eq!(pair.run_command(1, AdminCommand::Detach { volume: 0 }), 0);
+    pair.submit(0, IoRequest::Write { range: SectorRange::new(0, 8), fua: false });
+    pair.settle_all();
+    assert_eq!(pair.run_command(0, AdminCommand::Secondary { volume: 0 }), 0);
+    assert_eq!(pair.run_command(0, AdminCommand::Disconnect { force: false }), 0);
+    assert_eq!(pair.run_command(0, AdminCommand::Invalidate { volume: 0 }), code::NO_UP_TO_DATE_DISK);
+    assert!(last_superblock(&pair, 0).extension.is_peer_stale);
+}
+
+#[test]
+fn a_disk_is_not_invalidated_if_its_peer_is_outdated() {
+    let mut pair = Pair::in_sync(1);
+    assert_eq!(pair.run_command(1, AdminCommand::Disconnect { force: true }), 0);
+    assert_eq!(pair.run_command(1, AdminCommand::Detach { volume: 0 }), 0);
+    let mut disk = fresh_disk(DISK_BYTES);
+    disk.superblock.uuids = [0x77aa_0000, 0x66aa_0000, 0, 0];
+    disk.superblock.flags =
+        MetaFlags::CONSISTENT.with(MetaFlags::WAS_UP_TO_DATE).with(MetaFlags::PEER_OUT_DATED);
+    pair.attach_disk(1, disk);
+    assert_eq!(pair.state(1), (C::StandAlone, D::UpToDate, D::Outdated));
+    assert_eq!(pair.run_command(1, AdminCommand::Invalidate { volume: 0 }), code::NO_UP_TO_DATE_DISK);
 }
 
 #[test]

@@ -142,6 +142,28 @@ fn the_smaller_disk_decides() {
 }
 
 #[test]
+fn the_outcome_waits_for_the_peer_and_explains_an_unchanged_size() {
+    let outcome = || AdminCommand::ResizeOutcome { volume: 0, former_sectors: usable(SMALL) };
+    let mut pair = Pair::in_sync(2);
+    for (grown, size, warning) in [(0, SMALL, Some("the peer's disk has no room")), (1, LARGE, None)] {
+        pair.disk_is(grown, LARGE);
+        assert_eq!(pair.run_command(0, resize(PLAIN)), 0);
+        assert_eq!(pair.run_command(0, outcome()), drbd_api::code::IN_TRANSIENT_STATE);
+        let is_settled = (0..1000).any(|_| {
+            (0..2).for_each(|n| pair.step(n));
+            pair.run_command(0, outcome()) == 0
+        });
+        assert!(is_settled);
+        assert_eq!(pair.sizes(), [usable(size); 2]);
+        let warnings = pair.replies.values().next_back().expect("a reply").as_ref().expect("settled");
+        assert_eq!(
+            warnings.first().map(|text| warning.is_some_and(|part| text.contains(part))),
+            warning.map(|_| true)
+        );
+    }
+}
+
+#[test]
 fn an_explicit_size_applies_to_both_nodes() {
     for initiator in 0..2 {
         let mut pair = Pair::in_sync(3);

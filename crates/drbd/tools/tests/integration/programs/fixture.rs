@@ -148,6 +148,7 @@ pub fn connected() -> ResourceStatus {
             is_recovering: false,
             unreadable: Vec::new(),
             awaits_unreadable: false,
+            has_differences: false,
         }],
     }
 }
