@@ -381,8 +381,8 @@ fn lock(file: &File, lock_kind: LockKind, is_wanted: bool) -> io::Result<()> {
 }
 
 fn numbers(bytes: &[u8]) -> Vec<u64> {
-    let numbers = bytes.chunks_exact(LOG_RECORD_BYTES);
-    numbers.map(|number| u64::from_le_bytes(number.try_into().expect("eight bytes"))).collect()
+    let numbers = bytes.as_chunks::<LOG_RECORD_BYTES>().0.iter();
+    numbers.copied().map(u64::from_le_bytes).collect()
 }
 
 fn parse(name: &Path) -> io::Result<u64> {

@@ -87,7 +87,7 @@ mod tests {
 
     fn disk(stamps: [u64; 2]) -> Vec<u8> {
         let mut disk = vec![0; 2 * BLOCK_BYTES];
-        for (block, bytes) in (0..).zip(disk.chunks_exact_mut(BLOCK_BYTES)) {
+        for (block, bytes) in (0..).zip(disk.as_chunks_mut::<BLOCK_BYTES>().0) {
             fill(bytes, block, stamps[usize::try_from(block).expect("small")]);
         }
         disk

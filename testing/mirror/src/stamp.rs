@@ -30,7 +30,7 @@ pub enum Found {
 pub fn fill(bytes: &mut [u8], block: u64, stamp: u64) {
     assert_eq!(bytes.len(), BLOCK_BYTES);
     let mut random = SplitMix64(block.rotate_left(32) ^ stamp);
-    for word in bytes.chunks_exact_mut(8) {
+    for word in bytes.as_chunks_mut::<8>().0 {
         word.copy_from_slice(&random.next_u64().to_le_bytes());
     }
     for (at, value) in [MAGIC, block, stamp].into_iter().enumerate() {

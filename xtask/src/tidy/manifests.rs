@@ -7,6 +7,8 @@ use cargo_metadata::Package;
 use regex::Regex;
 use walkdir::WalkDir;
 
+use crate::workspace::UNIFIED_FEATURES;
+
 /// Checks that the Cargo.toml of each workspace member has a description and inherits the workspace's
 /// licence, `publish` setting and lints. Adds a message to `violations` for each problem.
 pub fn check(members: &[Package], violations: &mut Vec<String>) -> anyhow::Result<()> {
@@ -24,7 +26,8 @@ pub fn check(members: &[Package], violations: &mut Vec<String>) -> anyhow::Resul
         check_unsafe(package, violations)?;
         let manifest = std::fs::read_to_string(&package.manifest_path)
             .with_context(|| format!("reading {}", package.manifest_path))?;
-        if !inherits_lints(&manifest) {
+        // That crate has no code to lint, and must allow its unused dependencies.
+        if *name != UNIFIED_FEATURES && !inherits_lints(&manifest) {
             violations.push(format!(
                 "crate `{name}` does not inherit the workspace's lints (`[lints] workspace = true`)"
             ));

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use cluster_model::Alert;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::fmt::strtime::{BrokenDownTime, Config};
 
 use crate::tools;
@@ -36,7 +36,7 @@ pub struct Dispatcher {
 impl Dispatcher {
     /// Calls the alerts that have selected the event.
     pub fn send(&self, alerts: &[Alert], event: &Event<'_>) {
-        let now = Zoned::now();
+        let now = ZonedDateTime::now();
         for alert in alerts.iter().filter(|alert| event.is_selected(&alert.selection)) {
             let mut variables = event.alert_variables();
             variables.extend([
@@ -99,7 +99,7 @@ fn cluster_group() -> Option<String> {
 }
 
 /// Formats as date(1) does. An unknown conversion stays as it is.
-fn timestamp(format: &str, time: &Zoned) -> String {
+fn timestamp(format: &str, time: &ZonedDateTime) -> String {
     let config = Config::new().custom(jiff::fmt::strtime::PosixCustom::new()).lenient(true);
     BrokenDownTime::from(time).to_string_with_config(&config, format).unwrap_or_else(|_| format.to_owned())
 }

@@ -79,8 +79,9 @@ impl fmt::Display for Finding {
 /// The findings that `new` adds, one on each line.
 pub fn validate_change(old: &Element, new: &Element) -> Result<(), NewFindings> {
     // Settings are checked whether or not their date rules hold, so any time will do.
-    let findings =
-        |cib: &Element| read_without_holds(cib, &Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC)).findings;
+    let findings = |cib: &Element| {
+        read_without_holds(cib, &Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC)).findings
+    };
     let before: BTreeMap<Unsupported, usize> =
         findings(old).into_iter().map(|old| (old.what, old.uses)).collect();
     let is_old = |finding: &Finding| before.get(&finding.what).is_some_and(|uses| *uses >= finding.uses);

@@ -2,14 +2,14 @@
 
 use jiff::civil::{Date, DateTime, ISOWeekDate, Weekday};
 use jiff::tz::{Offset, TimeZone};
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
 /// Parses a calendar, ordinal or week date, with an optional time and offset: `2005-01-20`, `2005-020T12:30`,
 /// `2005-W03-4 12:30:00 +01:00`, `20050120T123000Z` or `epoch`. `now` supplies a missing date and time zone.
-pub fn parse_date_time(text: &str, now: &Zoned) -> Option<Zoned> {
+pub fn parse_date_time(text: &str, now: &ZonedDateTime) -> Option<ZonedDateTime> {
     let text = text.trim();
     if text.eq_ignore_ascii_case("epoch") {
-        return Some(Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC));
+        return Some(Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC));
     }
     let (day, rest) = if text.starts_with('T') || text.get(2..3) == Some(":") {
         (now.date(), text.strip_prefix('T').unwrap_or(text))
@@ -27,7 +27,7 @@ pub fn parse_date_time(text: &str, now: &Zoned) -> Option<Zoned> {
         Some(("-", offset)) => Offset::from_seconds(-clock_s(offset)?).ok()?.to_time_zone(),
         _ => return None,
     };
-    time.to_zoned(zone).ok()
+    time.to_zoned_datetime(zone).ok()
 }
 
 fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
@@ -69,10 +69,10 @@ fn clock_s(text: &str) -> Option<i32> {
 
 #[cfg(test)]
 mod tests {
-    use jiff::Zoned;
+    use jiff::ZonedDateTime;
 
     fn utc(text: &str) -> Option<String> {
-        let now: Zoned = "2020-06-01T08:00:00+02:00[+02:00]".parse().unwrap();
+        let now: ZonedDateTime = "2020-06-01T08:00:00+02:00[+02:00]".parse().unwrap();
         super::parse_date_time(text, &now).map(|time| time.timestamp().to_string())
     }
 

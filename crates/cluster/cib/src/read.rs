@@ -22,7 +22,7 @@ mod resources;
 mod rules;
 
 use cluster_model::{Configuration, Resource};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use crate::dialect::{SCHEMA_4, schema};
 use crate::element::Element;
@@ -50,7 +50,7 @@ pub const ACCEPTS_DATA_LOSS: &str = "accepts-data-loss";
 
 /// Reads a whole `<cib>` as it holds at the time `now`. The result is the same before and after a
 /// [repair](crate::repair).
-pub fn read(cib: &Element, now: &Zoned) -> Reading {
+pub fn read(cib: &Element, now: &ZonedDateTime) -> Reading {
     let mut reading = read_without_holds(cib, now);
     reach::hold(&reading.findings, &mut reading.configuration);
     // Only Pacemaker keeps `have-watchdog` up to date.
@@ -61,7 +61,7 @@ pub fn read(cib: &Element, now: &Zoned) -> Reading {
 }
 
 /// Like [`read`], but findings hold no resource: the configuration is the one that Pacemaker would act on.
-pub fn read_without_holds(cib: &Element, now: &Zoned) -> Reading {
+pub fn read_without_holds(cib: &Element, now: &ZonedDateTime) -> Reading {
     let sections = cib.children.iter().filter(|section| section.name != "status");
     let mut cib = Element {
         name: cib.name.clone(),

@@ -5,7 +5,7 @@ use cluster_cib::{Element, HIDDEN, read, redact};
 use cluster_manager_api::{Reply, fingerprint};
 use cluster_model::{Primitive, Score};
 use control::{Access, Role};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 /// The access role that a client needs for a request on the membership socket, `cluster.sock`.
 pub fn membership(request: &cluster_api::membership::Request) -> Role {
@@ -59,9 +59,9 @@ pub fn resources(request: &cluster_manager_api::Request) -> Access {
 pub fn redacted(mut reply: Reply, role: Role) -> Reply {
     let (Reply::Status(status), true) = (&mut reply, role < Role::Admin) else { return reply };
     let mut cib = Element::parse(&status.cib).unwrap_or_else(|_| cluster_cib::empty());
-    let real = read(&cib, &Zoned::now()).configuration;
+    let real = read(&cib, &ZonedDateTime::now()).configuration;
     redact(&mut cib);
-    let shown = read(&cib, &Zoned::now()).configuration;
+    let shown = read(&cib, &ZonedDateTime::now()).configuration;
     status.cib = cib.to_string();
     for attributes in status.attributes.values_mut() {
         attributes.retain(|_, attribute| attribute.published.is_some());

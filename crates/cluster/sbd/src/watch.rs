@@ -268,7 +268,8 @@ impl Watcher {
         // The watchdog would cut the dump short.
         match (kind, self.settings.crashdump_timeout_s) {
             (Reset::Crashdump, 0) => {
-                disarm(watchdog.take());
+                // A failure is logged, and the reset follows either way.
+                let _ = disarm(watchdog.take());
             }
             (Reset::Crashdump, timeout_s) => {
                 watchdog.iter_mut().for_each(|own| drop(own.set_timeout(timeout_s)))

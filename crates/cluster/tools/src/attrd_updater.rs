@@ -131,7 +131,8 @@ fn values(name: &str) -> Result<BTreeMap<String, String>, Failure> {
     let mut values: BTreeMap<String, String> = BTreeMap::new();
     // Fail counts and some promotion scores are derived from the resources' reports.
     if ["fail-count-", "last-failure-", "master-"].iter().any(|prefix| name.starts_with(prefix)) {
-        let configuration = cluster_cib::read(&manager::cib(&status)?, &jiff::Zoned::now()).configuration;
+        let configuration =
+            cluster_cib::read(&manager::cib(&status)?, &jiff::ZonedDateTime::now()).configuration;
         let nodes = status.section(&configuration).nodes.into_iter();
         values.extend(nodes.filter_map(|mut node| Some((node.name, node.attributes.remove(name)?))));
     }

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use clap::CommandFactory;
 use cluster_cib::{EditError, Element};
 use cluster_manager_api::Adjustment;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use crate::daemon::RequestError;
 use crate::{CommandResult, manager};
@@ -113,7 +113,7 @@ fn adjust(adjustments: impl IntoIterator<Item = Adjustment>) -> CommandResult {
     }
     // The change is stored, but a held resource does not follow it.
     if let Ok(cib) = manager::status().and_then(|status| manager::cib(&status)) {
-        manager::findings(&cluster_cib::read(&cib, &Zoned::now()))
+        manager::findings(&cluster_cib::read(&cib, &ZonedDateTime::now()))
             .for_each(|finding| eprintln!("WARNING: {finding}"));
     }
     Ok(())

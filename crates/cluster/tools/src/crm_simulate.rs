@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use cluster_cib::Element;
 use cluster_model::Status;
 use cluster_scheduler::{Transition, explain, observe, schedule, summary};
-use jiff::{Timestamp, Zoned, tz::TimeZone};
+use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 
 use crate::display::{self, Item, LoadError, NodeName, Options, Snapshot, Source, UnknownName, View};
 use crate::simulation::{Simulation, Step};
@@ -83,9 +83,9 @@ fn warn(warning: String) {
 }
 
 /// The time to schedule for, and the line that announces it if it is not the present.
-fn effective_time(line: &CommandLine, cib: &Element) -> Result<(Zoned, String), Failure> {
+fn effective_time(line: &CommandLine, cib: &Element) -> Result<(ZonedDateTime, String), Failure> {
     if let Some(text) = &line.set_datetime {
-        let time = cluster_cib::parse_date_time(text, &Zoned::now()).ok_or_else(|| {
+        let time = cluster_cib::parse_date_time(text, &ZonedDateTime::now()).ok_or_else(|| {
             Failure::usage(format!("`{text}` is not an ISO 8601 time, such as 2026-03-01T22:30:00"))
         })?;
         return Ok((time, format!("Setting effective cluster time: {text}\n")));
@@ -94,9 +94,9 @@ fn effective_time(line: &CommandLine, cib: &Element) -> Result<(Zoned, String), 
     Ok(match recorded() {
         Some(time) => {
             let notice = format!("Using the original execution date of: {}\n", time.strftime("%F %TZ"));
-            (time.to_zoned(TimeZone::UTC), notice)
+            (time.to_zoned_datetime(TimeZone::UTC), notice)
         }
-        None => (Zoned::now(), String::new()),
+        None => (ZonedDateTime::now(), String::new()),
     })
 }
 

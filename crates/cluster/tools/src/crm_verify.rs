@@ -63,7 +63,7 @@ impl CommandLine {
         if let Some(path) = &self.save_xml {
             tool::save(path, &cib)?;
         }
-        let reading = cluster_cib::read(&cib, &jiff::Zoned::now());
+        let reading = cluster_cib::read(&cib, &jiff::ZonedDateTime::now());
         if self.verbose > 0 {
             reading.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         }

@@ -12,7 +12,7 @@ use clap::{CommandFactory, Parser};
 use cluster_manager_api::as_scheduled;
 use cluster_model::{Configuration, Primitive, Resource, Role, Status};
 use cluster_scheduler::{Change, Placement, ResourceState, Transition};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use crate::display::{self, LoadError, Options, Snapshot, Source, UnknownName, View, base_name, primitives};
 
@@ -56,7 +56,7 @@ fn explanation(line: &CommandLine) -> Result<String, Error> {
     if line.xml_file.is_some() {
         cluster_cib::check_schedulable(source.cib()).map_err(LoadError::from)?;
     }
-    let snapshot = source.read(&Zoned::now())?;
+    let snapshot = source.read(&ZonedDateTime::now())?;
     let options = Options::full();
     let (configuration, status) = snapshot.scheduler_input();
     let configuration = as_scheduled(&configuration);

@@ -36,7 +36,7 @@ pub fn seconds(event: &Event) -> i64 {
 
 pub fn format_time(event: &Event, format: &str) -> String {
     let time = Timestamp::from_microsecond(event.changed_us).unwrap_or_default();
-    time.to_zoned(TimeZone::system()).strftime(format).to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime(format).to_string()
 }
 
 fn completed(event: &Event) -> Option<String> {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use cluster_cib::{EditError, Element, Reading, enter_node, read, repair, validate_change, write_status};
 use cluster_manager_api::{Adjustment, Reply, Request, Status};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use crate::daemon::{RequestError, connect};
 use cib_file::CibFile;
@@ -69,7 +69,7 @@ pub fn cib_with_status(status: &Status) -> Result<Element, RequestError> {
             enter_node(&mut cib, node.id, &node.name);
         }
     }
-    let section = status.section(&read(&cib, &Zoned::now()).configuration);
+    let section = status.section(&read(&cib, &ZonedDateTime::now()).configuration);
     write_status(&mut cib, &section);
     Ok(cib)
 }
@@ -205,7 +205,7 @@ fn check(current: &Element, changed: &mut Element, shown: Warnings) -> Result<Ve
     // The daemon validates too, but during an upgrade it may be an older one that does not.
     validate_change(current, changed)?;
     let remarks = |cib: &Element| {
-        let reading = read(cib, &Zoned::now());
+        let reading = read(cib, &ZonedDateTime::now());
         Vec::from_iter(reading.warnings.iter().cloned().chain(findings(&reading)))
     };
     let known = if shown == Warnings::New { remarks(current) } else { Vec::new() };

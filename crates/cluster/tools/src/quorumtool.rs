@@ -107,7 +107,7 @@ pub fn corosync_quorumtool(args: Vec<OsString>) -> ExitCode {
         let report =
             |date: &str| format!("{}\n{}", quorum(&status, date, &options), members(&status, &options));
         if std::mem::replace(&mut shown, report("")) != shown {
-            print!("{}", report(&jiff::Zoned::now().strftime("%a %b %e %H:%M:%S %Y").to_string()));
+            print!("{}", report(&jiff::ZonedDateTime::now().strftime("%a %b %e %H:%M:%S %Y").to_string()));
         }
         if !options.monitors {
             return if status.is_quorate() { ExitCode::SUCCESS } else { ExitCode::from(NOT_QUORATE) };

@@ -129,8 +129,8 @@ fn describe(resource: &ResourceStatus, device: &DeviceStatus, split: Split) -> S
     subject.progress = device.sync.map(|sync| Progress {
         activity: if connection.is_syncing() { "resync" } else { "verify" }.to_owned(),
         ratio: sync.total_kib.saturating_sub(sync.left_kib) as f64 / sync.total_kib.max(1) as f64,
-        bytes_per_second: Some(sync.speed_kib_per_s << 10).filter(|_| !is_paused(device)),
-        seconds_left: Some(sync.finish_s).filter(|_| sync.speed_kib_per_s > 0 && !is_paused(device)),
+        bytes_per_second: (!is_paused(device)).then_some(sync.speed_kib_per_s << 10),
+        seconds_left: (sync.speed_kib_per_s > 0 && !is_paused(device)).then_some(sync.finish_s),
     });
     measure(&mut subject, device);
     subject

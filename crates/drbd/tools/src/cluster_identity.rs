@@ -37,7 +37,7 @@ impl ClusterTools {
     /// The nodes in the CIB, or `None` if the cluster does not answer.
     pub fn nodes(&self) -> Option<Vec<ClusterNode>> {
         let cib = Element::parse(&self.run("cibadmin", &["--query"])?).ok()?;
-        let nodes = cluster_cib::read(&cib, &jiff::Zoned::now()).configuration.nodes.into_iter();
+        let nodes = cluster_cib::read(&cib, &jiff::ZonedDateTime::now()).configuration.nodes.into_iter();
         let described =
             nodes.map(|node| ClusterNode { name: node.name, links: Vec::new(), attributes: node.attributes });
         Some(described.collect())

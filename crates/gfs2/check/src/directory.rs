@@ -186,7 +186,7 @@ impl<V: FnMut(&Entry<'_>)> Reader<'_, V> {
         // Old leaves record no owner, and nothing else depends on that field.
         let is_foreign =
             is_leaf && Inode::read(self.draft, owner)?.is_some_and(|other| other.dinode().is_directory());
-        Ok(Some(block).filter(|_| is_leaf && !is_foreign))
+        Ok((is_leaf && !is_foreign).then_some(block))
     }
 
     /// Takes entries among which are all that have their hashes.

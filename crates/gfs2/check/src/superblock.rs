@@ -115,14 +115,15 @@ fn find_block_size(device: &dyn Device, report: &Report<'_>) -> Result<BlockSize
         let mut chunk = vec![0; SEARCH_CHUNK_BYTES.min(end - start) as usize];
         let block = start >> BlockSize::DEFAULT.shift();
         device.read_at(&mut chunk, start).map_err(|source| Error::Read { block, source })?;
-        let sizes = chunk.chunks_exact(SECTOR_BYTES).zip((start..).step_by(SECTOR_BYTES)).filter_map(
-            |(sector, offset)| {
-                BlockKind::of(sector).filter(|kind| *kind == BlockKind::Dinode)?;
-                let addr = Dinode::from_block(sector).ok()?.num.addr.get();
-                let bytes = offset.checked_div(addr).filter(|bytes| bytes * addr == offset)?;
-                BlockSize::new(bytes.try_into().ok()?).ok()
-            },
-        );
+        let sizes =
+            chunk.as_chunks::<SECTOR_BYTES>().0.iter().zip((start..).step_by(SECTOR_BYTES)).filter_map(
+                |(sector, offset)| {
+                    BlockKind::of(sector).filter(|kind| *kind == BlockKind::Dinode)?;
+                    let addr = Dinode::from_block(sector).ok()?.num.addr.get();
+                    let bytes = offset.checked_div(addr).filter(|bytes| bytes * addr == offset)?;
+                    BlockSize::new(bytes.try_into().ok()?).ok()
+                },
+            );
         for size in sizes {
             shown.push(size);
             if votes(&shown, size) == WITNESSES {

@@ -62,7 +62,7 @@ pub struct Inode {
 /// Returns the non-null block pointers in `pointers`, each with its index. The first pointer has the index
 /// `first`.
 pub fn nonzero_pointers(pointers: &[u8], first: u64) -> Vec<(u64, u64)> {
-    let pointers = pointers.chunks_exact(8).map(|bytes| U64::read_from_bytes(bytes).map_or(0, U64::get));
+    let pointers = pointers.as_chunks::<8>().0.iter().copied().map(u64::from_be_bytes);
     (first..).zip(pointers).filter(|(_, block)| *block != 0).collect()
 }
 

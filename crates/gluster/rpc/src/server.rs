@@ -171,7 +171,7 @@ impl<S: Service> Server<S> {
         // Taken before the read. Another thread may see the end of the stream right after it, and the client's locks must
         // outlast its last call.
         let retain = |refs: u32| (refs > 0).then_some(refs + 1);
-        if connection.refs.fetch_update(Ordering::AcqRel, Ordering::Acquire, retain).is_err() {
+        if connection.refs.try_update(Ordering::AcqRel, Ordering::Acquire, retain).is_err() {
             return;
         }
         let mut replies = Vec::new();

@@ -149,7 +149,8 @@ fn setting_change(gluster: &Cli, words: &[&str]) -> Result<Option<SessionAction>
 }
 
 fn checkpoint_time(text: &str) -> Result<Timestamp, Failure> {
-    let time = DateTime::strptime("%Y-%m-%d %H:%M:%S", text).and_then(|it| it.to_zoned(TimeZone::system()));
+    let time =
+        DateTime::strptime("%Y-%m-%d %H:%M:%S", text).and_then(|it| it.to_zoned_datetime(TimeZone::system()));
     time.map(|it| it.timestamp()).map_err(|_| {
         Failure::Usage(
             r#"Invalid Checkpoint label. Use format "Y-m-d H:M:S", Example: 2016-10-25 15:30:45"#.into(),

@@ -39,7 +39,7 @@ pub fn print(root: &Path, prefix: &Path) {
     }
 }
 
-fn print_entry(root: &Path, entry: walkdir::Result<DirEntry>) {
+fn print_entry(root: &Path, entry: Result<DirEntry, walkdir::Error>) {
     let path = match &entry {
         Ok(entry) if entry.file_type().is_dir() => return,
         Ok(entry) => entry.path().to_owned(),

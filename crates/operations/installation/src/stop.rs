@@ -11,7 +11,7 @@ use clap::{CommandFactory, Parser};
 use cluster_cib::{Element, read};
 use cluster_manager_api::{Reply, Request};
 use control::Client;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use rustix::mount::{UnmountFlags, unmount};
 
 use crate::daemons::{self, Daemon, Kind};
@@ -129,7 +129,7 @@ fn cluster_directories() -> Vec<PathBuf> {
         Err(_) => Ok(None),
     });
     let Ok(Some(cib)) = cib else { return Vec::new() };
-    let configuration = read(&cib, &Zoned::now()).configuration;
+    let configuration = read(&cib, &ZonedDateTime::now()).configuration;
     let file_systems = configuration.primitives().filter(|primitive| primitive.agent.name == "Filesystem");
     let sets = file_systems.flat_map(|primitive| &primitive.parameters);
     sets.filter_map(|set| set.values.get("directory").map(PathBuf::from)).collect()

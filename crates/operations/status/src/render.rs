@@ -137,7 +137,7 @@ pub fn progress(progress: &Progress) -> String {
 
 /// An event on one line, in local time.
 pub fn event_line(event: &Event) -> String {
-    let time = event.time.to_zoned(TimeZone::system()).strftime("%F %T%.3f");
+    let time = event.time.to_zoned_datetime(TimeZone::system()).strftime("%F %T%.3f");
     printable(&format!("{time} {:8} {} {}: {}", event.severity, event.kind, event.name, event.message))
 }
 

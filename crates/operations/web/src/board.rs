@@ -31,7 +31,7 @@ impl Board {
     }
 
     fn run(&self) {
-        for revision in 1.. {
+        for revision in 1..=u64::MAX {
             let (begun, changes) = (Instant::now(), self.collector.contact_changes());
             self.collector.discover();
             let sources = self.collector.sources();

@@ -16,7 +16,7 @@ pub fn run(input: &[u8]) {
     let length = input.len().min(ring.len());
     ring[..length].copy_from_slice(&input[..length]);
     let _ = replay(&ring, 1, blocks as u32);
-    for block in ring.chunks_exact_mut(BLOCK_BYTES) {
+    for block in ring.as_chunks_mut::<BLOCK_BYTES>().0 {
         block[CHECKSUM_AT..CHECKSUM_AT + 4].fill(0);
         let checksum = checksum(block);
         block[CHECKSUM_AT..CHECKSUM_AT + 4].copy_from_slice(&checksum);

@@ -187,7 +187,7 @@ pub fn run(input: &[u8]) {
     let template = &templates()[choice];
     let below = BELOW.get_or_init(|| templates().each_ref().map(|one| Arc::new(one.bytes.clone())));
     let disk = Disk { below: Arc::clone(&below[choice]), changed: Arc::default() };
-    for change in changes.chunks_exact(8) {
+    for change in changes.as_chunks::<8>().0 {
         let number = |at: usize| usize::from(u16::from_le_bytes([change[at], change[at + 1]]));
         let block = template.metadata[number(0) % template.metadata.len()];
         let place = number(2) % (BLOCK_BYTES - 3);

@@ -24,7 +24,7 @@ const BLOCK_BYTES: usize = 512;
 
 fn seal(file: &mut [u8]) {
     let Some((header, records)) = file.split_at_mut_checked(HEADER_BYTES) else { return };
-    for record in records.chunks_exact_mut(FIELDS_BYTES + CHECKSUM_BYTES + BLOCK_BYTES) {
+    for record in records.as_chunks_mut::<{ FIELDS_BYTES + CHECKSUM_BYTES + BLOCK_BYTES }>().0 {
         let (fields, rest) = record.split_at_mut(FIELDS_BYTES);
         let (checksum, old) = rest.split_at_mut(CHECKSUM_BYTES);
         checksum.copy_from_slice(&disk_hash(&[&*header, &*fields, &*old].concat()).to_be_bytes());

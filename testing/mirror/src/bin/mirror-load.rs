@@ -118,7 +118,7 @@ fn stamp_slots(
         let count = 1 + random.below(SLOT_BLOCKS);
         let stamp = next.fetch_add(1, Ordering::Relaxed);
         let bytes = &mut memory[aligned..aligned + count as usize * BLOCK_BYTES];
-        for (block, bytes) in (first..).zip(bytes.chunks_exact_mut(BLOCK_BYTES)) {
+        for (block, bytes) in (first..).zip(bytes.as_chunks_mut::<BLOCK_BYTES>().0) {
             fill(bytes, block, stamp);
         }
         file.write_all_at(bytes, first * BLOCK_BYTES as u64)?;

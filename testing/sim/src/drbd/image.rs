@@ -105,7 +105,7 @@ impl Image {
     /// Reads the simulated disk into `bytes`, starting at the byte offset `offset`.
     pub fn read(&self, offset: u64, bytes: &mut [u8]) {
         let first = offset as usize / SECTOR;
-        for (number, to) in (first..).zip(bytes.chunks_exact_mut(SECTOR)) {
+        for (number, to) in (first..).zip(bytes.as_chunks_mut::<SECTOR>().0) {
             match &self.0[number] {
                 Sector::Stamp(stamp) => stamp::fill(to, *stamp, number as u64),
                 Sector::Bytes(bytes) => to.copy_from_slice(&bytes[..]),

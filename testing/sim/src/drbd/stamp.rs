@@ -10,7 +10,7 @@ pub fn fill(bytes: &mut [u8], stamp: u64, first_sector: u64) {
     if stamp == 0 {
         return bytes.fill(0);
     }
-    for (sector, content) in (first_sector..).zip(bytes.chunks_exact_mut(SECTOR)) {
+    for (sector, content) in (first_sector..).zip(bytes.as_chunks_mut::<SECTOR>().0) {
         let mut mark = [0; 16];
         mark[..8].copy_from_slice(&stamp.to_le_bytes());
         mark[8..].copy_from_slice(&sector.to_le_bytes());

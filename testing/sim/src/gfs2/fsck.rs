@@ -70,7 +70,7 @@ pub fn check_quotas(reader: &Reader<'_>) -> Result<(), Damage> {
         if name.starts_with("quota_change") {
             // The few IDs of the workload get records in the first block.
             let block = reader.content(&reader.inode(inum.addr.get())?, 0)?;
-            let records = block[HEADER_BYTES..].chunks_exact(size_of::<QuotaChange>());
+            let records = block[HEADER_BYTES..].as_chunks::<{ size_of::<QuotaChange>() }>().0.iter();
             changes.extend(records.filter_map(|record| QuotaChange::read_from_bytes(record).ok()));
         }
     }

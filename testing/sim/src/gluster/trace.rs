@@ -133,11 +133,8 @@ fn changelogs(values: &Dict<'_>) -> String {
             return dispersal_state(name, value.as_bytes()?);
         }
         let name = key.strip_prefix(b"trusted.afr.")?;
-        let counts: Vec<i32> = value
-            .as_bytes()?
-            .chunks_exact(4)
-            .map(|count| i32::from_be_bytes(count.try_into().expect("4 bytes")))
-            .collect();
+        let counts: Vec<i32> =
+            value.as_bytes()?.as_chunks::<4>().0.iter().map(|count| i32::from_be_bytes(*count)).collect();
         counts.iter().any(|count| *count != 0).then(|| format!(" {} {counts:?}", word(name)))
     });
     counts.collect()

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use jiff::{Span, Zoned};
+use jiff::{Span, ZonedDateTime};
 use support::Risk;
 
 use super::reader::{Reader, Setting};
@@ -10,7 +10,7 @@ use crate::element::Element;
 use crate::iso8601::parse_date_time;
 
 /// An attribute of `<date_spec>`, its value at a time, and the seconds for which that value lasts at least.
-type Field = (&'static str, fn(&Zoned) -> i16, i64);
+type Field = (&'static str, fn(&ZonedDateTime) -> i16, i64);
 
 /// Every offset from UTC is a multiple of this, so a local hour or day begins at such a multiple.
 const QUARTER_HOUR_S: i64 = 15 * 60;
@@ -21,10 +21,10 @@ const FIELDS: [Field; 10] = [
     ("hours", |time| time.hour().into(), QUARTER_HOUR_S),
     ("monthdays", |time| time.day().into(), QUARTER_HOUR_S),
     ("weekdays", |time| time.weekday().to_monday_one_offset().into(), QUARTER_HOUR_S),
-    ("yeardays", Zoned::day_of_year, QUARTER_HOUR_S),
+    ("yeardays", ZonedDateTime::day_of_year, QUARTER_HOUR_S),
     ("months", |time| time.month().into(), QUARTER_HOUR_S),
     ("weeks", |time| time.date().iso_week_date().week().into(), QUARTER_HOUR_S),
-    ("years", Zoned::year, QUARTER_HOUR_S),
+    ("years", ZonedDateTime::year, QUARTER_HOUR_S),
     ("weekyears", |time| time.date().iso_week_date().year(), QUARTER_HOUR_S),
 ];
 
@@ -53,7 +53,7 @@ pub fn holds<'a>(reader: &mut Reader<'a>, element: &'a Element) -> Option<bool> 
     Some(range_s.contains(&now_s))
 }
 
-pub fn time<'a>(reader: &mut Reader<'a>, setting: Setting<'a>) -> Option<Zoned> {
+pub fn time<'a>(reader: &mut Reader<'a>, setting: Setting<'a>) -> Option<ZonedDateTime> {
     let now = reader.now();
     let expected = "an ISO 8601 date, such as 2030-01-31 or 2030-01-31 18:00:00 +01:00,";
     reader.parse(setting, Risk::Unsafe, expected, |text| parse_date_time(text, now))
@@ -80,11 +80,11 @@ fn range_s<'a>(reader: &mut Reader<'a>, element: &'a Element) -> Option<RangeInc
             (start.flatten(), end.flatten())
         }
     };
-    let seconds = |time: Zoned| time.timestamp().as_second();
+    let seconds = |time: ZonedDateTime| time.timestamp().as_second();
     Some(start.map_or(i64::MIN, seconds)..=end.map_or(i64::MAX, seconds))
 }
 
-fn after<'a>(reader: &mut Reader<'a>, start: &Zoned, duration: &'a Element) -> Option<Zoned> {
+fn after<'a>(reader: &mut Reader<'a>, start: &ZonedDateTime, duration: &'a Element) -> Option<ZonedDateTime> {
     type Unit = fn(Span, i64) -> Result<Span, jiff::Error>;
     let units: [(&str, Unit); 7] = [
         ("years", Span::try_years),

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use cluster_model::{Agent, OnFail, Operation, Role};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use support::Risk;
 
 use super::dates;
@@ -142,7 +142,7 @@ fn operation<'a>(
 }
 
 /// The time from `now` until the next multiple of `interval` before or after `origin`.
-fn delay_until_next(origin: &Zoned, interval: Duration, now: &Zoned) -> Option<Duration> {
+fn delay_until_next(origin: &ZonedDateTime, interval: Duration, now: &ZonedDateTime) -> Option<Duration> {
     let ahead_s = origin.timestamp().as_second() - now.timestamp().as_second();
     let delay_s = ahead_s.checked_rem_euclid(interval.as_secs().try_into().ok()?)?;
     Some(Duration::from_secs(delay_s.unsigned_abs()))

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use cluster_model::Score;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use support::{Risk, Support, Unsupported};
 
 use crate::dialect::Dialect;
@@ -47,7 +47,7 @@ pub struct Problem<'a> {
 pub struct Reader<'a> {
     cib: &'a Element,
     dialect: Dialect,
-    now: &'a Zoned,
+    now: &'a ZonedDateTime,
     valid_until_s: Option<i64>,
     /// `None` once [`EXPANSION_BYTES_MAX`] has been exceeded and reported.
     room_bytes: Option<usize>,
@@ -67,7 +67,7 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(cib: &'a Element, now: &'a Zoned) -> Self {
+    pub fn new(cib: &'a Element, now: &'a ZonedDateTime) -> Self {
         let mut reader = Self {
             cib,
             dialect: Dialect::of(cib),
@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
         self.dialect
     }
 
-    pub fn now(&self) -> &'a Zoned {
+    pub fn now(&self) -> &'a ZonedDateTime {
         self.now
     }
 

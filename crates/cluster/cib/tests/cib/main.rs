@@ -19,7 +19,7 @@ use std::path::Path;
 use cluster_cib::{Element, Reading, crm, empty};
 use cluster_model::Configuration;
 use conf::Sources;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 fn statements(text: &str) -> Result<Vec<Element>, String> {
     let mut sources = Sources::new();
@@ -45,7 +45,7 @@ fn with_xml(text: &str, section: &str, xml: &str) -> Element {
 }
 
 /// Noon on a Wednesday.
-fn now() -> Zoned {
+fn now() -> ZonedDateTime {
     "2030-01-16T12:00:00+01:00[+01:00]".parse().unwrap()
 }
 

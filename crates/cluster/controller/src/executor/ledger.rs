@@ -271,7 +271,7 @@ impl Ledger {
             // A failure expires `failure-timeout` after it was noticed, however long the call took.
             at_s: u64::try_from(entry.began_s).unwrap_or_default() + entry.took.as_secs(),
             took_ms: record.took_ms,
-            status: Some(record.exit_code).filter(|_| record.execution != ExecutionStatus::Timeout),
+            status: (record.execution != ExecutionStatus::Timeout).then_some(record.exit_code),
             output: record.exit_reason.clone(),
         });
         self.failure = Some(OperationRecord { is_last_failure: true, ..record.clone() });

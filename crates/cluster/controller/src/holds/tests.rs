@@ -22,7 +22,7 @@ fn configuration(text: &str) -> Configuration {
     let file = sources.add("test".as_ref(), text.to_owned()).unwrap();
     let mut cib = empty();
     crm::update(&mut cib, crm::read(&sources, file).unwrap()).unwrap();
-    read(&cib, &jiff::Zoned::now()).configuration
+    read(&cib, &jiff::ZonedDateTime::now()).configuration
 }
 
 /// With node c of three absent.

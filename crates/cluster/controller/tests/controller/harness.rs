@@ -12,7 +12,7 @@ pub fn configuration(text: &str) -> Arc<Configuration> {
     let file = sources.add("test".as_ref(), format!("node 1: a\nnode 2: b\n{text}")).unwrap();
     let mut cib = cluster_cib::empty();
     crm::update(&mut cib, crm::read(&sources, file).unwrap()).unwrap();
-    let reading = cluster_cib::read(&cib, &jiff::Zoned::now());
+    let reading = cluster_cib::read(&cib, &jiff::ZonedDateTime::now());
     assert!(reading.findings.is_empty(), "{:?}", reading.findings);
     Arc::new(reading.configuration)
 }

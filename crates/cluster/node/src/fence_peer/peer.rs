@@ -17,7 +17,7 @@ pub struct Resources {
 
 impl Resources {
     pub fn new(cib: &Element, reports: impl IntoIterator<Item = (String, Report)>) -> Self {
-        let configuration = cluster_cib::read(cib, &jiff::Zoned::now()).configuration;
+        let configuration = cluster_cib::read(cib, &jiff::ZonedDateTime::now()).configuration;
         Self { configuration, reports: reports.into_iter().collect() }
     }
 

@@ -3,14 +3,14 @@
 use cluster_cib::{Element, read};
 use cluster_manager_api::Reply;
 use cluster_model::Primitive;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 /// Sets `has_lock_manager` in a status reply. The local daemon derives it from the reply's CIB, because the
 /// coordinator may be of an older release.
 pub fn with_lock_manager_flag(mut reply: Reply) -> Reply {
     if let Reply::Status(status) = &mut reply {
         let has_it = |cib: Element| {
-            read(&cib, &Zoned::now()).configuration.primitives().any(Primitive::is_lock_manager)
+            read(&cib, &ZonedDateTime::now()).configuration.primitives().any(Primitive::is_lock_manager)
         };
         // `crm` polls the status, so the CIB is read only if it can name the agent.
         status.has_lock_manager =

@@ -44,7 +44,7 @@ impl Cluster {
         for statements in statements.chunk_by(|_, next| next.name != "cluster_property_set") {
             crm::update(&mut cib, statements.to_vec()).unwrap();
         }
-        let now = jiff::Timestamp::from_second(NOW_S).unwrap().to_zoned(jiff::tz::TimeZone::UTC);
+        let now = jiff::Timestamp::from_second(NOW_S).unwrap().to_zoned_datetime(jiff::tz::TimeZone::UTC);
         let configuration = cluster_cib::read(&cib, &now).configuration;
         let status = Status {
             has_quorum: !status.contains("MINORITY"),

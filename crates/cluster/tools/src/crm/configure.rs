@@ -9,7 +9,7 @@ use std::process::Command;
 use cluster_cib::Element;
 use cluster_cib::crm::{self, Position};
 use conf::Sources;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use tempfile::NamedTempFile;
 
 use super::arguments::{Configure, Method};
@@ -158,7 +158,7 @@ fn save(cib: &Element, words: &[String]) -> CommandResult {
 }
 
 fn verify(shell: &Shell) -> CommandResult {
-    let reading = cluster_cib::read(&shell.preview()?, &Zoned::now());
+    let reading = cluster_cib::read(&shell.preview()?, &ZonedDateTime::now());
     shell.check()?.iter().chain(&reading.warnings).for_each(|warning| eprintln!("WARNING: {warning}"));
     let findings: Vec<String> = manager::findings(&reading).collect();
     if findings.is_empty() { Ok(()) } else { Err(findings.join("\n").into()) }

@@ -135,7 +135,7 @@ mod tests {
             let mut cib = cluster_cib::empty();
             let section = cib.child_mut("configuration").child_mut("crm_config");
             property.inspect(|own| section.set_pair("cluster_property_set", own.name, own.default));
-            let reading = cluster_cib::read(&cib, &jiff::Zoned::now());
+            let reading = cluster_cib::read(&cib, &jiff::ZonedDateTime::now());
             assert!(reading.findings.is_empty(), "{:?}", reading.findings);
             reading.configuration.options
         };

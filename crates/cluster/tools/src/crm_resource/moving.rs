@@ -1,7 +1,7 @@
 //! `--move`, `--ban` and `--clear`, which manage the location constraints `cli-prefer-*` and `cli-ban-*`.
 
 use cluster_cib::Element;
-use jiff::{Span, Zoned};
+use jiff::{Span, ZonedDateTime};
 
 use super::Context;
 use crate::display::format_iso_time;
@@ -60,7 +60,7 @@ impl Terms<'_> {
 fn end_of(lifetime: &str) -> Result<String, Failure> {
     let lenient = || Span::try_from(cluster_cib::duration(lifetime)?).ok();
     let span = lifetime.parse().ok().or_else(lenient).filter(|_| lifetime.starts_with('P'));
-    let end = span.and_then(|span| Zoned::now().checked_add(span).ok()).ok_or_else(|| {
+    let end = span.and_then(|span| ZonedDateTime::now().checked_add(span).ok()).ok_or_else(|| {
         Failure::usage(format!(
             "Invalid duration specified: {lifetime}; expected ISO 8601, such as PT10M or P1D"
         ))
@@ -152,7 +152,7 @@ pub fn relocate(context: &Context<'_>, output: &mut Output) -> Result<(), Failur
 
 pub fn clear(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
     let resource = if context.line.expired { context.id().ok() } else { Some(context.id()?) };
-    let now = Zoned::now();
+    let now = ZonedDateTime::now();
     let is_wanted = |constraint: &Element| {
         let parts = constraint.descendants();
         let expression =

@@ -2,7 +2,7 @@
 
 use cluster_model::{ExecutionStatus, NodeStatus, OperationRecord, ResourceHistory, Score, exit_code};
 use cluster_scheduler::{FailCount, FailedAction};
-use jiff::{Timestamp, Zoned, tz::TimeZone};
+use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 
 use super::options::Section;
 use super::outline::Item;
@@ -160,8 +160,8 @@ fn recorded_failure(failed: &FailedAction) -> String {
     text
 }
 
-fn local_time(at_s: i64) -> Zoned {
-    Timestamp::from_second(at_s).unwrap_or_default().to_zoned(TimeZone::system())
+fn local_time(at_s: i64) -> ZonedDateTime {
+    Timestamp::from_second(at_s).unwrap_or_default().to_zoned_datetime(TimeZone::system())
 }
 
 /// As ctime(3) writes it.

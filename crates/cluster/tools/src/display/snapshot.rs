@@ -9,7 +9,7 @@ use cluster_cib::{Element, Reading, StatusError};
 use cluster_manager_api::as_scheduled;
 use cluster_model::{Configuration, Node, OnFail, Status};
 use cluster_scheduler::{ClusterState, ResourceState, observe};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use super::options::Options;
 use super::view::{View, descendants};
@@ -92,7 +92,7 @@ impl Source {
     }
 
     /// Interprets the CIB as of a time.
-    pub fn read(self, now: &Zoned) -> Result<Snapshot, LoadError> {
+    pub fn read(self, now: &ZonedDateTime) -> Result<Snapshot, LoadError> {
         let Self { cib, daemon } = self;
         // Only the daemon holds resources. A file is shown as Pacemaker would treat it.
         let read = if daemon.is_some() { cluster_cib::read } else { cluster_cib::read_without_holds };
@@ -175,7 +175,7 @@ pub struct Snapshot {
 impl Snapshot {
     /// The present state of [`Source::live`].
     pub fn load() -> Result<Self, LoadError> {
-        Source::live()?.read(&Zoned::now())
+        Source::live()?.read(&ZonedDateTime::now())
     }
 
     /// The same with the fencing history. Files and daemons of release 0.1.0 have none.

@@ -2,7 +2,7 @@
 
 use cluster_cib::Element;
 use cluster_manager_api::{Instance, Level, Report, Status, fingerprint};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use super::{Options, Section, Snapshot, Source, pacemaker_1_1, status_text};
 
@@ -22,7 +22,7 @@ fn cib(change: impl Fn(&mut Element)) -> Element {
 
 /// `("a", "one disk=Promoted")` means that node `a` is a member, runs `one` and has promoted `disk`.
 fn status(cib: &Element, nodes: &[(&str, &str)]) -> Status {
-    let configuration = cluster_cib::read(cib, &Zoned::now()).configuration;
+    let configuration = cluster_cib::read(cib, &ZonedDateTime::now()).configuration;
     let report = |words: &str| -> Report {
         let instance = |primitive: &cluster_model::Primitive| {
             let level = match words.split(' ').find(|word| word.split('=').next() == Some(&primitive.id)) {
@@ -48,7 +48,7 @@ fn status(cib: &Element, nodes: &[(&str, &str)]) -> Status {
 }
 
 fn snapshot(status: Status) -> Snapshot {
-    Source::from_daemon(status).read(&Zoned::now()).unwrap()
+    Source::from_daemon(status).read(&ZonedDateTime::now()).unwrap()
 }
 
 /// Compares from the line with the node count onwards, without the section that Pacemaker lacks.

@@ -66,7 +66,7 @@ fn off_waits_for_the_shutoff_status() {
     let listed = (200, SERVERS.replace("STATUS", "ACTIVE"));
     let (host, served) =
         cloud(vec![(201, TOKENS.into()), listed, empty(202), server("ACTIVE"), server("SHUTOFF")]);
-    run(&host, "action=off\nport=drbd1\n").unwrap();
+    assert_eq!(run(&host, "action=off\nport=drbd1\n").unwrap(), ExitCode::SUCCESS);
     let requests = served.join().unwrap();
     assert!(
         requests[0].starts_with("POST /v3/auth/tokens ") && requests[0].contains(r#""password":"a\"b\\c""#)
@@ -87,7 +87,10 @@ fn passing_errors_do_not_end_the_fencing() {
         empty(502),
         server("SHUTOFF"),
     ]);
-    run(&host, &format!("action=off\nuuid={ID}\nplug=other\nport=b\n")).unwrap();
+    assert_eq!(
+        run(&host, &format!("action=off\nuuid={ID}\nplug=other\nport=b\n")).unwrap(),
+        ExitCode::SUCCESS
+    );
     assert_eq!(served.join().unwrap()[2], format!("GET /two/servers/{ID}"));
 }
 
@@ -104,7 +107,7 @@ fn a_server_that_stays_on_is_not_fenced() {
 fn a_power_timeout_of_zero_is_no_limit() {
     let (host, served) =
         cloud(vec![(201, TOKENS.into()), server("ACTIVE"), empty(202), server("ACTIVE"), server("SHUTOFF")]);
-    run(&host, &format!("action=off\nplug={ID}\npower_timeout=0")).unwrap();
+    assert_eq!(run(&host, &format!("action=off\nplug={ID}\npower_timeout=0")).unwrap(), ExitCode::SUCCESS);
     served.join().unwrap();
 }
 

@@ -71,7 +71,7 @@ fn fresh_superblocks_are_drbdmetas() {
     for (layout, tail) in [(flex_layout, flex), (indexed_layout, indexed)] {
         let mut expected = [0; 4096];
         expected[15] = 4;
-        for (word, hex) in expected[56..].chunks_exact_mut(4).zip(tail.split(' ')) {
+        for (word, hex) in expected[56..].as_chunks_mut::<4>().0.iter_mut().zip(tail.split(' ')) {
             word.copy_from_slice(&u32::from_str_radix(hex, 16).expect("hex").to_be_bytes());
         }
         assert_eq!(SuperBlock::fresh(&layout, 0).encode(), expected);

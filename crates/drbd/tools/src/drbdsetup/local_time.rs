@@ -1,13 +1,13 @@
 //! The timestamp format of `events2 --timestamps`.
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 /// The local time with microseconds, UTC offset and a trailing space: `2026-11-22T08:00:43.031885+00:00 `.
 pub fn stamp() -> String {
-    format_stamp(&Zoned::now())
+    format_stamp(&ZonedDateTime::now())
 }
 
-fn format_stamp(time: &Zoned) -> String {
+fn format_stamp(time: &ZonedDateTime) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%S%.6f%:z ").to_string()
 }
 
@@ -26,7 +26,7 @@ mod tests {
         ] {
             let zone = TimeZone::fixed(Offset::from_seconds(offset_s).unwrap());
             let time = Timestamp::new(1_795_335_385, nanoseconds).unwrap();
-            assert_eq!(format_stamp(&time.to_zoned(zone)), expected);
+            assert_eq!(format_stamp(&time.to_zoned_datetime(zone)), expected);
         }
     }
 }

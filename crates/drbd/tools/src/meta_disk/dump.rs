@@ -133,7 +133,7 @@ fn write_bitmap(
     while done < bytes {
         let mut piece = vec![0; (bytes - done).min(PIECE_BYTES) as usize];
         std::os::unix::fs::FileExt::read_exact_at(&disk.file, &mut piece, layout.bm_offset_bytes + done)?;
-        for line in piece.chunks_exact(WORDS_PER_LINE * 8) {
+        for line in piece.as_chunks::<{ WORDS_PER_LINE * 8 }>().0 {
             printer.line(out, line)?;
         }
         done += piece.len() as u64;
@@ -158,8 +158,7 @@ impl BitmapPrinter {
         let number = self.lines;
         self.lines += 1;
         self.bits_set += line.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>();
-        let halves =
-            line.chunks_exact(4).map(|half| u32::from_le_bytes([half[0], half[1], half[2], half[3]]));
+        let halves = line.as_chunks::<4>().0.iter().copied().map(u32::from_le_bytes);
         let halves: Vec<u32> = halves.collect();
         let uniform = halves.iter().all(|&half| half == halves[0]).then_some(halves[0]);
         match (&mut self.run, uniform) {
@@ -173,8 +172,8 @@ impl BitmapPrinter {
             Some(half) => self.run = Some((half, 1, number)),
             None => {
                 line_break(out, number)?;
-                for pair in halves.chunks_exact(2) {
-                    write!(out, " 0x{:08X}{:08X};", pair[1], pair[0])?;
+                for [low, high] in halves.as_chunks::<2>().0 {
+                    write!(out, " 0x{high:08X}{low:08X};")?;
                 }
             }
         }

@@ -141,8 +141,9 @@ fn has_sound_quota_changes(draft: &Draft<'_>, blocks: &[u64]) -> Result<bool> {
     let mut ids = HashSet::new();
     for addr in blocks {
         let block = draft.read(*addr)?;
-        let records = block[HEADER_BYTES..].chunks_exact(size_of::<QuotaChange>());
-        let mut changes = records.flat_map(QuotaChange::read_from_bytes).filter(|record| record.change != 0);
+        let records = block[HEADER_BYTES..].as_chunks::<{ size_of::<QuotaChange>() }>().0.iter();
+        let mut changes =
+            records.flat_map(|bytes| QuotaChange::read_from_bytes(bytes)).filter(|record| record.change != 0);
         let is_sound =
             |record: QuotaChange| record.flags <= 1 && record.id != u32::MAX && ids.insert(record.quota_id());
         if BlockKind::of(&block) != Some(BlockKind::QuotaChange) || !changes.all(is_sound) {

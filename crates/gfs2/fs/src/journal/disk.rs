@@ -269,5 +269,5 @@ impl Journal {
 }
 
 fn words(bytes: &[u8]) -> impl Iterator<Item = u64> {
-    bytes.chunks_exact(8).map(|word| u64::from_be_bytes(word.try_into().expect("eight bytes")))
+    bytes.as_chunks::<8>().0.iter().copied().map(u64::from_be_bytes)
 }

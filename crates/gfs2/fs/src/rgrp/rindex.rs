@@ -57,7 +57,7 @@ fn read_rindex(tx: &mut Transaction<'_>, file: u64) -> Attempt<Vec<RindexEntry>>
             bytes.extend_from_slice(&tx.data_block(addr)?);
         }
     }
-    let entries = bytes[..size as usize].chunks_exact(size_of::<RindexEntry>());
+    let entries = bytes[..size as usize].as_chunks::<{ size_of::<RindexEntry>() }>().0.iter();
     let entries =
         entries.map(|entry| RindexEntry::read_from_bytes(entry).expect("the slice has the size of an entry"));
     let checked = entries.map(|entry| entry.check(&tx.core.geometry, u64::MAX).map(|()| entry));

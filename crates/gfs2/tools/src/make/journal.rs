@@ -74,8 +74,11 @@ impl Shape {
             for _ in 0..levels[0] {
                 let block = to.block(addr)?;
                 block[..head.len()].copy_from_slice(head);
-                for (slot, pointer) in
-                    block[head.len()..].chunks_exact_mut(8).zip(pointers.by_ref().take(capacity))
+                for (slot, pointer) in block[head.len()..]
+                    .as_chunks_mut::<8>()
+                    .0
+                    .iter_mut()
+                    .zip(pointers.by_ref().take(capacity))
                 {
                     slot.copy_from_slice(&pointer.to_be_bytes());
                 }

@@ -49,7 +49,7 @@ pub enum BlockRole {
 pub fn index(reader: &Reader<'_>, rindex: &Inode) -> Result<Vec<RindexEntry>, ReadError> {
     let entries_max = reader.device_blocks() / GROUP_BLOCKS_MIN + 1;
     let bytes = reader.read_prefix(rindex, entries_max * size_of::<RindexEntry>() as u64)?;
-    let entries = bytes.chunks_exact(size_of::<RindexEntry>());
+    let entries = bytes.as_chunks::<{ size_of::<RindexEntry>() }>().0.iter();
     Ok(entries.filter_map(|bytes| RindexEntry::read_from_bytes(bytes).ok()).collect())
 }
 

@@ -109,7 +109,7 @@ fn quotas(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<(), Rea
 /// Adds the used records in one block of a `quota_change` file to the output of `lockstep gfs2 show`.
 pub fn changes(page: &mut Page, block: &[u8]) {
     page.check(BlockKind::QuotaChange.check(block));
-    let records = block[HEADER_BYTES..].chunks_exact(size_of::<QuotaChange>());
+    let records = block[HEADER_BYTES..].as_chunks::<{ size_of::<QuotaChange>() }>().0.iter();
     let changes = records.filter_map(|bytes| QuotaChange::read_from_bytes(bytes).ok());
     let rows = changes.filter(|change| change.change != 0).map(|change| {
         let [kind, id] = id_columns(change.quota_id());

@@ -231,7 +231,7 @@ impl Descriptors<'_> {
         if !flags.intersects(O_TRUNC) {
             return Ok(());
         }
-        let through = Some(fd).filter(|_| flags.intersects(O_ACCMODE));
+        let through = flags.intersects(O_ACCMODE).then_some(fd);
         let truncated = self.set.io().truncate(caller, gfid, through, 0).await;
         if truncated.is_err() {
             self.release(gfid, fd).await?;

@@ -42,7 +42,7 @@ impl Fetched {
     /// The bricks of [`Self::fragments`], if they are at least `needed`.
     pub fn require(&self, needed: usize) -> Result<BrickSet> {
         let bricks: BrickSet = self.fragments().iter().map(|(brick, _)| *brick).collect();
-        Some(bricks).filter(|_| bricks.len() >= needed).ok_or_else(|| self.answers.error(needed))
+        (bricks.len() >= needed).then_some(bricks).ok_or_else(|| self.answers.error(needed))
     }
 }
 

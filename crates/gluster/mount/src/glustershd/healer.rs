@@ -77,7 +77,7 @@ struct History {
 
 /// The current local time in ctime(3) format.
 fn ctime() -> String {
-    jiff::Zoned::now().strftime("%a %b %e %T %Y\n").to_string()
+    jiff::ZonedDateTime::now().strftime("%a %b %e %T %Y\n").to_string()
 }
 
 fn counted(crawl: CrawlEvent, CrawlStats { healed, split, failed, .. }: CrawlStats) -> CrawlEvent {

@@ -8,7 +8,7 @@ use gluster_api::geo::rows::{COLUMNS, rows};
 use gluster_api::geo::{Progress, Session};
 use gluster_api::{BrickSpec, ProcessRole, ProcessStatus, Refusal, Volume, VolumeState};
 use gluster_engine::pool::Pool;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 use super::disks;
 use super::local_server::LocalServer;
@@ -89,7 +89,7 @@ impl StateFile {
     ) -> Result<PathBuf, Refusal> {
         let directory = directory.unwrap_or(&self.local.settings.run);
         let name = file.map_or_else(
-            || format!("glusterd_state_{}", Zoned::now().strftime("%Y%m%d_%H%M%S")),
+            || format!("glusterd_state_{}", ZonedDateTime::now().strftime("%Y%m%d_%H%M%S")),
             str::to_owned,
         );
         if !directory.is_dir() {

@@ -22,7 +22,7 @@ const ELEMENTS: [&[usize]; 2] = [&[0, 2, 3, 4, 5, 6, 7, 9, 10, 11, 12, 14], &[8,
 
 pub fn time(seconds: u64) -> String {
     let time = Timestamp::from_second(seconds.cast_signed()).unwrap_or_default();
-    time.to_zoned(TimeZone::system()).strftime("%F %T").to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime("%F %T").to_string()
 }
 
 fn table(rows: &[Row], count: usize) -> String {

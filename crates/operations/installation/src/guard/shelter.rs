@@ -214,6 +214,7 @@ fn copy_entry(from: &Path, source: &fs::Metadata, to: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use walkdir::WalkDir;
+    use walkdir::os::unix::MetadataExt as _;
 
     use super::*;
 

@@ -32,7 +32,7 @@ impl Service {
         Self {
             name: name.into(),
             protocol,
-            ports: vec![port..=port],
+            ports: std::iter::once(port..=port).collect(),
             members: members.into(),
             is_certain: true,
         }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use cluster_cib::{Element, Fault, Finding, Reading, crm};
 use cluster_model::Configuration;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use super::{Value, is_within_limit};
 use crate::input::{Document, Location, Root};
@@ -163,7 +163,7 @@ impl Cib {
 
     fn interpret(&mut self, xml: &Element, document: &Document) {
         self.apply_templates();
-        let Reading { configuration, findings, .. } = cluster_cib::read(xml, &Zoned::now());
+        let Reading { configuration, findings, .. } = cluster_cib::read(xml, &ZonedDateTime::now());
         self.configuration = (!self.is_partial).then_some(configuration);
         self.findings =
             findings.into_iter().map(|finding| (document.at(finding.offset()), finding)).collect();

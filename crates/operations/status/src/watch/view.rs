@@ -101,7 +101,7 @@ fn header(status: &Status) -> Line<'static> {
 
 /// Local time, with the date unless it is today's.
 fn clock(time: Timestamp, now: Timestamp) -> String {
-    let [time, now] = [time, now].map(|time| time.to_zoned(TimeZone::system()));
+    let [time, now] = [time, now].map(|time| time.to_zoned_datetime(TimeZone::system()));
     time.strftime(if time.date() == now.date() { "%T" } else { "%F %T" }).to_string()
 }
 

@@ -71,5 +71,5 @@ fn labels(mut body: &[u8], count: u32) -> Option<Vec<Label<'_>>> {
 fn groups(body: &[u8]) -> Option<Vec<u32>> {
     let (count, rest) = u32::read_from_prefix(body).ok()?;
     let bytes = rest.get(..(count as usize).checked_mul(size_of::<u32>())?)?;
-    Some(bytes.chunks_exact(size_of::<u32>()).filter_map(|group| u32::read_from_bytes(group).ok()).collect())
+    Some(bytes.as_chunks().0.iter().copied().map(u32::from_ne_bytes).collect())
 }

@@ -181,7 +181,7 @@ impl Slots {
     pub fn release(&self, slot: Slot, class: Class) {
         let mut lists = self.lists.lock();
         let reserve = |idle: usize| Some(idle + class.bytes()).filter(|idle| *idle <= IDLE_BYTES_MAX);
-        if lists.idle[class.0].is_empty() || IDLE_BYTES.fetch_update(Relaxed, Relaxed, reserve).is_ok() {
+        if lists.idle[class.0].is_empty() || IDLE_BYTES.try_update(Relaxed, Relaxed, reserve).is_ok() {
             return lists.idle[class.0].push(slot);
         }
         drop(lists);

@@ -115,7 +115,9 @@ fn group_of(reader: &Reader<'_>, name: &str) -> Result<(u64, u64), ReadError> {
     let addr = reader.path(name)?.addr;
     let index = reader.read_prefix(&reader.system_file("rindex")?, 1 << 20)?;
     let groups = index
-        .chunks_exact(size_of::<RindexEntry>())
+        .as_chunks::<{ size_of::<RindexEntry>() }>()
+        .0
+        .iter()
         .filter_map(|entry| RindexEntry::read_from_bytes(entry).ok());
     let group = groups.into_iter().find(|group| group.contains(addr));
     let group = group.ok_or_else(|| ReadError::NotFound("its resource group".to_owned()))?;

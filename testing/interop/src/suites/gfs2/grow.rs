@@ -40,7 +40,9 @@ fn may_differ(disk: &Path) -> Result<BTreeSet<u64>, ReadError> {
     blocks.extend([Some(index.addr), content].into_iter().flatten());
     let groups = reader.read_prefix(&index, 1 << 20)?;
     let groups = groups
-        .chunks_exact(size_of::<RindexEntry>())
+        .as_chunks::<{ size_of::<RindexEntry>() }>()
+        .0
+        .iter()
         .filter_map(|entry| RindexEntry::read_from_bytes(entry).ok());
     for group in groups.filter(|group| content.is_some_and(|block| group.contains(block))) {
         let part = content.map_or(0, |block| group.position(block, &reader.geometry).0);

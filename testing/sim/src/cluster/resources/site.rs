@@ -196,7 +196,7 @@ impl Site {
         crm::update(&mut cib, crm::read(&sources, file).expect("the syntax is right"))
             .expect("ids are unique");
         let Reading { configuration, findings, .. } =
-            cluster_cib::read(&cib, &Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC));
+            cluster_cib::read(&cib, &Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC));
         assert!(findings.is_empty(), "the simulated configuration has findings: {findings:?}");
         configuration
     }

@@ -90,7 +90,7 @@ impl Lockspace {
                 let Some(mode) = mode(lock.requested.get()) else { return };
                 let result = resource.convert(id, mode, flags, lvb, &mut callbacks);
                 let is_weaker = before.granted.is_some_and(|granted| mode.is_down_conversion_from(granted));
-                (Some(MessageKind::ConvertReply).filter(|_| !is_weaker), result)
+                ((!is_weaker).then_some(MessageKind::ConvertReply), result)
             }
             MessageKind::Unlock => {
                 (Some(MessageKind::UnlockReply), resource.unlock(id, flags, lvb, &mut callbacks))

@@ -74,8 +74,8 @@ fn each_node_is_primary_of_a_volume() {
         assert_eq!((promote(&mut pair, first, 0), promote(&mut pair, second, 1)), (0, 0));
         pair.until_holds(|pair| roles(pair, first) == [(P, S), (S, P)]);
         pair.until_holds(|pair| roles(pair, second) == [(S, P), (P, S)]);
-        for n in 0..2 {
-            let status = pair.nodes[n].engine.status();
+        for node in &pair.nodes {
+            let status = node.engine.status();
             assert_eq!((status.role, status.peer_role), (P, P), "the resource shows the highest");
         }
         let demoted = [

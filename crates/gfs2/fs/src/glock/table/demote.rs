@@ -75,7 +75,7 @@ impl GlockTable {
                 return true;
             }
             // If the other node only wants to read, this node can keep a shared lock.
-            let target = Some(LockMode::Shared).filter(|_| *mode == LockMode::Shared);
+            let target = (*mode == LockMode::Shared).then_some(LockMode::Shared);
             if glock.mode > target
                 && glock.must_invalidate_pages(target, self.mapped.contains_key(&name.number))
             {
@@ -138,7 +138,7 @@ impl GlockTable {
         let glock = self.changing(name);
         glock.holders -= 1;
         glock.is_changing = true;
-        Some(LockMode::Shared).filter(|_| glock.is_in_use())
+        glock.is_in_use().then_some(LockMode::Shared)
     }
 }
 

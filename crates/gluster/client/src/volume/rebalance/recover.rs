@@ -102,7 +102,7 @@ async fn recover_source(
     // Self-heal can revert a commit that reached only some bricks after clients have seen it. A verified copy
     // is therefore never discarded while it has every write.
     if published.is_none() && !(is_verified && replicas.iter().all(ReplicaState::is_mirrored)) {
-        return roll_back(source, Some(destination).filter(|_| !copies.is_empty()), mode).await;
+        return roll_back(source, (!copies.is_empty()).then_some(destination), mode).await;
     }
     let migration = Migration::open(source, destination, &names).await?;
     let roll_forward = async {

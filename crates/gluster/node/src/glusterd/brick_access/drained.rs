@@ -60,13 +60,13 @@ fn first_file(brick: &Path) -> io::Result<Option<PathBuf>> {
     for entry in
         walkdir::WalkDir::new(brick).min_depth(1).into_iter().filter_entry(|entry| !is_private(entry))
     {
-        let (metadata, path) = match entry.and_then(|entry| Ok((entry.metadata()?, entry.into_path()))) {
-            // Clients can remove directories during the walk.
-            Err(error) if error.io_error().is_some_and(|error| error.kind() == io::ErrorKind::NotFound) => {
-                continue;
-            }
-            found => found?,
-        };
+        let found = entry.map_err(io::Error::from);
+        let (metadata, path) =
+            match found.and_then(|entry| Ok((entry.path().symlink_metadata()?, entry.into_path()))) {
+                // Clients can remove directories during the walk.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                found => found?,
+            };
         if !metadata.is_dir() && !is_link_file(&path, &metadata) {
             return Ok(Some(path));
         }

@@ -176,7 +176,7 @@ impl SnapshotAdmin {
         if down.iter().any(|status| !silences.contains(&status.fault)) {
             return Err(outcome::partial(format!("snapshot {name} is activated"), &Refusal(missing)));
         }
-        Ok(Some(format!("Snapshot {name} is activated, but {missing}")).filter(|_| !down.is_empty()))
+        Ok((!down.is_empty()).then(|| format!("Snapshot {name} is activated, but {missing}")))
     }
 
     fn check_origin(&self, origin: &Volume) -> Result<(), Refusal> {

@@ -64,7 +64,7 @@ impl Cluster {
         let agent = directory.path().join("agent");
         std::fs::write(&agent, AGENT).unwrap();
         std::fs::set_permissions(&agent, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let configuration = cluster_cib::read(&cib, &jiff::Zoned::now()).configuration;
+        let configuration = cluster_cib::read(&cib, &jiff::ZonedDateTime::now()).configuration;
         let system = std::sync::Arc::new(crate::host::System::default());
         let devices = Devices::with_programs(&configuration, system.clone(), |_| Some(agent.clone()));
         let (runner, (executors, waited)) = (Runner::new(system), Default::default());
