@@ -41,10 +41,11 @@ pub fn program() -> PathBuf {
         return program.into();
     }
     let test = std::env::current_exe().expect("a test has a path");
-    let profile = test.parent().and_then(|deps| deps.parent()).expect("target/PROFILE/deps");
-    let lockstep = profile.join("lockstep");
-    assert!(lockstep.exists(), "{} is missing: cargo build -p lockstep, in this profile", lockstep.display());
-    lockstep
+    // Cargo does not promise how deep below the profile's directory it puts a test.
+    let mut places = test.ancestors().map(|directory| directory.join("lockstep"));
+    places
+        .find(|place| place.is_file())
+        .expect("lockstep is missing: cargo build -p lockstep, in this profile")
 }
 
 /// Whether this machine can run labs. If not, prints why `test` is skipped.

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -26,9 +26,8 @@ struct Supervised {
 
 fn program() -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    let program = test.parent().and_then(Path::parent).unwrap().join("examples/held");
-    assert!(program.exists(), "{} is missing: build the example `held` first", program.display());
-    program
+    let mut places = test.ancestors().map(|directory| directory.join("examples/held"));
+    places.find(|place| place.is_file()).expect("build the example `held` first")
 }
 
 fn wait_until(what: &str, mut done: impl FnMut() -> bool) {

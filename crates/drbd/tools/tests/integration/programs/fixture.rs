@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 
 fn program(name: &str) -> Process {
     let test = std::env::current_exe().unwrap();
-    Process::new(test.parent().unwrap().parent().unwrap().join("examples").join(name))
+    let mut places = test.ancestors().map(|directory| directory.join("examples").join(name));
+    Process::new(places.find(|place| place.is_file()).expect("build the examples first"))
 }
 
 /// Exit status, stdout and stderr.
