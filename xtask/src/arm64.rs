@@ -77,6 +77,8 @@ fn cargo(workspace: &Workspace, subcommand: &str) -> anyhow::Result<Command> {
     let directory = directory(workspace);
     let mut cargo = process::cargo(workspace.root());
     cargo.args([subcommand, "--locked", "--target", TARGET, "--target-dir"]).arg(&directory);
+    // Debian's compiler lags behind the workspace's `rust-version`.
+    cargo.arg("--ignore-rust-version");
     cargo.env("RUSTC", unpack_compiler(&directory.join("rust"))?);
     cargo.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", format!("{TOOL_PREFIX}gcc"));
     Ok(cargo)
