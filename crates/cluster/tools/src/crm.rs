@@ -9,6 +9,7 @@ mod resource;
 mod session;
 mod shell;
 mod spelling;
+mod starting;
 mod stopping;
 
 use std::ffi::OsString;
@@ -21,6 +22,7 @@ use cluster_manager_api::Adjustment;
 use jiff::ZonedDateTime;
 
 use crate::daemon::RequestError;
+use crate::display::Snapshot;
 use crate::{CommandResult, manager};
 use arguments::Crm;
 use shell::Shell;
@@ -75,6 +77,18 @@ fn settle() -> CommandResult {
         .into());
     }
     Ok(())
+}
+
+/// The state of the cluster once it has settled, or `None` for a CIB file.
+fn settled_snapshot() -> CommandResult<Option<Snapshot>> {
+    if manager::file().is_some() {
+        return Ok(None);
+    }
+    settle()?;
+    let snapshot = Snapshot::load().map_err(|why| {
+        format!("the command was accepted, but its effect is unknown: {why}; see `crm status`")
+    })?;
+    Ok(Some(snapshot))
 }
 
 fn apply(cib: &mut Element, adjustments: &[Adjustment]) -> Result<(), EditError> {

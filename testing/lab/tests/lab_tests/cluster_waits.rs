@@ -11,7 +11,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 pub const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "10.1.0.4")];
 
 /// Active while /run/db exists.
-const AGENT: &str = "#!/bin/sh\ncase $1 in start) touch /run/db;; stop) test ! -e /run/stuck && rm -f /run/db;; monitor) test -e /run/db || exit 7;; esac";
+const AGENT: &str = "#!/bin/sh\ncase $1 in start) test ! -e /run/unfit && touch /run/db;; stop) test ! -e /run/stuck && rm -f /run/db;; monitor) test -e /run/db || exit 7;; esac";
 
 /// Turns nothing off, and fails while /run/broken exists.
 const FENCE_AGENT: &str =
@@ -411,6 +411,27 @@ fn crm_fails_if_what_it_has_waited_for_has_not_stopped() {
     fails("its stop has failed");
     lab.inside("b", "rm /run/stuck; crm resource cleanup db");
     lab.inside("b", &format!("crm -w resource stop db && crm -w node standby b && ! {RUNS}"));
+}
+
+#[test]
+fn crm_fails_if_what_it_has_waited_for_has_not_started_or_moved() {
+    if !can_run("crm_fails_if_what_it_has_waited_for_has_not_started_or_moved") {
+        return;
+    }
+    let lab = start("unstarted", 2, "a", "");
+    let fails = |command: &str, reason: &str| {
+        let output = lab.expect_status("a", &format!("crm -w resource {command}"), 1);
+        assert!(output.contains(reason), "{command}: {output}");
+    };
+    lab.inside("b", "touch /run/unfit");
+    fails("move db b", "db is not running on b");
+    fails("move db", "db is not running on another node than a");
+    lab.inside("a", "crm resource clear db && crm -w resource start db && crm resource unmanage db");
+    fails("ban db a", "db is still active on a");
+    lab.inside("a", "crm resource clear db && crm -w resource manage db && touch /run/unfit");
+    fails("restart db", "db is not running;");
+    fails("start db", "db is not running;");
+    lab.inside("b", &format!("rm /run/unfit; crm resource cleanup db b; crm -w resource start db && {RUNS}"));
 }
 
 #[test]

@@ -99,7 +99,7 @@ pub const STATUS_VIEWS: [(&str, &str); 14] = [
 
 #[derive(Args, Clone, Copy)]
 pub struct Options {
-    /// Wait until the cluster has finished acting on the change; fail if a stop or standby has left a resource active
+    /// Wait until the cluster has finished acting on the change; fail if a start, stop, promotion, move or standby has not had its effect
     #[arg(short, long)]
     pub wait: bool,
     /// Accept unknown agents and parameters, rename or erase resources that are running, and ask no questions

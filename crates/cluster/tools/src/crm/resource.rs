@@ -6,6 +6,7 @@ use cluster_cib::{EditError, Element, find_resource};
 use cluster_manager_api::{Adjustment, Move, Request};
 
 use super::arguments::{Access, Attribute, Options, Relocation, Resource, Scope};
+use super::starting::Goal;
 use super::stopping::Stop;
 use super::{adjust, delegate, spelling};
 use crate::display::{self, Snapshot};
@@ -18,21 +19,28 @@ pub fn run(command: &Resource, options: Options) -> CommandResult {
     let manage = |ids: &[String], is_managed: bool| {
         adjust(targets(ids)?.into_iter().map(|id| Adjustment::Managed(id, is_managed)))
     };
+    let reach = |goal: Goal<'_>, ids: &[String]| {
+        if options.wait { goal.complete(&untagged(&manager::query()?, ids)?) } else { Ok(()) }
+    };
     match command {
-        Resource::Start(named) => target(&named.ids, "Started"),
+        Resource::Start(named) => {
+            target(&named.ids, "Started").and_then(|()| reach(Goal::Started, &named.ids))
+        }
         Resource::Stop(named) if options.wait => {
             let ids = targets(&named.ids)?;
             target(&ids, "Stopped").and_then(|()| Stop::Resources(&ids).complete())
         }
         Resource::Stop(named) => target(&named.ids, "Stopped"),
-        Resource::Promote(named) => target(&named.ids, "Master"),
+        Resource::Promote(named) => {
+            target(&named.ids, "Master").and_then(|()| reach(Goal::Promoted, &named.ids))
+        }
         Resource::Demote(named) => target(&named.ids, "Slave"),
         Resource::Manage(named) => manage(&named.ids, true),
         Resource::Unmanage(named) => manage(&named.ids, false),
-        Resource::Restart(named) => restart(&targets(&named.ids)?),
+        Resource::Restart(named) => restart(&targets(&named.ids)?, options),
         Resource::Maintenance { target, state } => set_maintenance(&target.id, cluster_cib::is_yes(state)),
-        Resource::Move(relocation) => relocate(relocation, false),
-        Resource::Ban(relocation) => relocate(relocation, true),
+        Resource::Move(relocation) => relocate(relocation, false, options.wait),
+        Resource::Ban(relocation) => relocate(relocation, true, options.wait),
         Resource::Clear(target) => adjust([Adjustment::Move(target.id.clone(), None)]),
         Resource::Cleanup(scope) => clean_up(scope),
         Resource::Failcount(attribute) => fail_count(attribute),
@@ -76,7 +84,8 @@ fn targets(ids: &[String]) -> CommandResult<Vec<String>> {
 }
 
 /// Stops resources, and restores the target roles that they and their members had.
-fn restart(ids: &[String]) -> CommandResult {
+fn restart(ids: &[String], options: Options) -> CommandResult {
+    let active = if options.wait { active_primitives(&Snapshot::load()?, ids) } else { Vec::new() };
     let mut cib = manager::query()?;
     let role = |resource: &Element| resource.pair("meta_attributes", "target-role").map(str::to_owned);
     let mut roles: Vec<(String, Option<String>)> = Vec::new();
@@ -101,7 +110,14 @@ fn restart(ids: &[String]) -> CommandResult {
             ids.join(" ")
         )
     })?;
-    stopped
+    stopped.and_then(|()| if options.wait { Goal::Started.complete(&active) } else { Ok(()) })
+}
+
+/// The primitives of `ids` that run. A restart or a move leaves the others stopped.
+fn active_primitives(snapshot: &Snapshot, ids: &[String]) -> Vec<String> {
+    let is_active = |id: &String| snapshot.instances(id).iter().any(|own| !own.running_on.is_empty());
+    let primitives = ids.iter().flat_map(|id| snapshot.configuration().primitives_of(id));
+    primitives.map(|primitive| primitive.id.clone()).filter(is_active).collect()
 }
 
 pub fn set_maintenance(id: &str, is_on: bool) -> CommandResult {
@@ -122,7 +138,7 @@ pub fn set_maintenance(id: &str, is_on: bool) -> CommandResult {
     })?)
 }
 
-fn relocate(relocation: &Relocation, is_ban: bool) -> CommandResult {
+fn relocate(relocation: &Relocation, is_ban: bool, waits: bool) -> CommandResult {
     let (id, snapshot) = (&relocation.target.id, Snapshot::load()?);
     let (mut node, mut options) = (None, Vec::new());
     for word in &relocation.words {
@@ -139,12 +155,35 @@ fn relocate(relocation: &Relocation, is_ban: bool) -> CommandResult {
             }
         }
     }
+    constrain(&snapshot, id, node, options, is_ban)?;
+    if !waits {
+        return Ok(());
+    }
+    let (ids, former) = (std::slice::from_ref(id), nodes_of(&snapshot, id)?);
+    match (node, former.first()) {
+        (Some(node), _) if is_ban => Stop::ResourcesOn(ids, node).complete(),
+        (Some(node), _) => Goal::On(node).complete(&active_primitives(&snapshot, ids)),
+        (None, Some(node)) if former.len() == 1 => {
+            Goal::AwayFrom(node).complete(&active_primitives(&snapshot, ids))
+        }
+        (None, _) => Ok(()),
+    }
+}
+
+/// Stores the constraint of a move or a ban. `options` are those of `crm_resource`.
+fn constrain(
+    snapshot: &Snapshot,
+    id: &str,
+    node: Option<&String>,
+    mut options: Vec<String>,
+    is_ban: bool,
+) -> CommandResult {
     // An adjustment replaces all earlier ones. The bans of `crm resource ban`, which have a role, must survive a move.
     let is_banned = |element: &Element| {
         element.id().starts_with(&format!("cli-ban-{id}-on-")) && element.get("role").is_some()
     };
     // `crm_resource` knows which of a clone's nodes is meant, if any.
-    let is_ambiguous = node.is_none() && nodes_of(&snapshot, id)?.len() > 1;
+    let is_ambiguous = node.is_none() && nodes_of(snapshot, id)?.len() > 1;
     if is_ban
         || is_ambiguous
         || !options.is_empty()
@@ -157,7 +196,7 @@ fn relocate(relocation: &Relocation, is_ban: bool) -> CommandResult {
         Some(node) => Move::To(node.to_owned()),
         None => {
             let not_running = || format!("`{id}` is not running: name the destination node");
-            Move::From(nodes_of(&snapshot, id)?.pop_first().ok_or_else(not_running)?)
+            Move::From(nodes_of(snapshot, id)?.pop_first().ok_or_else(not_running)?)
         }
     };
     adjust([Adjustment::Move(id.to_owned(), Some(place))])

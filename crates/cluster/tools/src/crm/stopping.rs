@@ -3,14 +3,16 @@
 use cluster_manager_api::{Condition, Instance, Level, Status};
 use cluster_model::Configuration;
 
-use super::settle;
+use super::settled_snapshot;
+use crate::CommandResult;
 use crate::display::Snapshot;
-use crate::{CommandResult, manager};
 
 /// What a command has told the cluster to stop.
 #[derive(Clone, Copy)]
 pub enum Stop<'a> {
     Resources(&'a [String]),
+    /// These resources, on one node.
+    ResourcesOn(&'a [String], &'a str),
     /// Everything on these nodes.
     Nodes(&'a [String]),
 }
@@ -18,13 +20,7 @@ pub enum Stop<'a> {
 impl Stop<'_> {
     /// Waits until the cluster has settled, and fails if anything that was to stop may still be active.
     pub fn complete(self) -> CommandResult {
-        if manager::file().is_some() {
-            return Ok(());
-        }
-        settle()?;
-        let snapshot = Snapshot::load().map_err(|why| {
-            format!("the command was accepted, but its effect is unknown: {why}; see `crm status`")
-        })?;
+        let Some(snapshot) = settled_snapshot()? else { return Ok(()) };
         let remaining = snapshot.daemon().map(|status| self.remaining(&snapshot, status));
         match remaining.filter(|lines| !lines.is_empty()) {
             None => Ok(()),
@@ -41,6 +37,9 @@ impl Stop<'_> {
             Self::Resources(ids) => {
                 let mut named = ids.iter().flat_map(|own| configuration.primitives_of(own));
                 configuration.primitive(id).is_some_and(|primitive| named.any(|own| own.id == primitive.id))
+            }
+            Self::ResourcesOn(ids, name) => {
+                name.eq_ignore_ascii_case(node) && Self::Resources(ids).covers(configuration, id, node)
             }
             Self::Nodes(names) => names.iter().any(|name| name.eq_ignore_ascii_case(node)),
         }
