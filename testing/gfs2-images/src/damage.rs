@@ -6,7 +6,7 @@ use block::Device;
 use fastrand::Rng;
 use gfs2_format::dinode::{DINODE_BYTES, Dinode, Flags};
 use gfs2_format::{BlockKind, SUPERBLOCK_OFFSET};
-use gfs2_tools::reader::Reader;
+use gfs2_reader::Reader;
 
 use crate::disk::Disk;
 

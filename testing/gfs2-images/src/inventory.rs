@@ -6,7 +6,7 @@ use block::Device;
 use gfs2_format::dinode::Flags;
 use gfs2_format::xattr::{self, Value};
 use gfs2_format::{BlockKind, HEADER_BYTES};
-use gfs2_tools::reader::{Inode, Reader, nonzero_pointers};
+use gfs2_reader::{Inode, Reader, nonzero_pointers};
 use xxhash_rust::xxh64::{Xxh64, xxh64};
 use zerocopy::IntoBytes;
 

@@ -12,7 +12,7 @@ use gfs2_format::directory::{find, replace};
 use gfs2_format::{BlockKind, HEADER_BYTES, SUPERBLOCK_OFFSET, Superblock};
 use gfs2_fs::{FileSystem, FileType, NewInode, OpenError, Options, Timestamp};
 use gfs2_images::{Disk, Image, Inventory, Recipe, Targets};
-use gfs2_tools::reader::Reader;
+use gfs2_reader::Reader;
 
 const SMALL: Recipe = Recipe { block_bytes: 1024, ..Recipe::PLAIN };
 static PLAIN: LazyLock<Image> = LazyLock::new(|| Recipe::PLAIN.make().unwrap());

@@ -86,6 +86,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "front",
             "gfs2-check",
             "gfs2-fs",
+            "gfs2-reader",
             "gluster-brick",
             "gluster-geo",
             "gluster-mount-options",

@@ -56,4 +56,15 @@ mod tests {
         assert!(refusal_for(disk.path(), 131_072).is_none());
         assert_eq!(refusal_for(disk.path(), 131_071).unwrap().code, 170);
     }
+
+    #[test]
+    fn a_device_does_not_shrink_below_gfs2() {
+        let disk = tempfile::NamedTempFile::new().unwrap();
+        disk.as_file().set_len(32 << 20).unwrap();
+        let words = ["-O", "-q", "-p", "lock_nolock", "-J", "8", disk.path().to_str().unwrap()];
+        assert_eq!(gfs2_tools::mkfs_gfs2(words.map(Into::into).into()), std::process::ExitCode::SUCCESS);
+        disk.as_file().set_len(64 << 20).unwrap();
+        assert!(refusal_for(disk.path(), 32 << 11).is_none());
+        assert!(refusal_for(disk.path(), 31 << 11).unwrap().detail.starts_with("the gfs2 filesystem on "));
+    }
 }

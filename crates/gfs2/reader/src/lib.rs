@@ -1,12 +1,15 @@
 //! Reads an unmounted or damaged file system block by block, without trusting its contents or replaying
 //! journals.
 
+#![forbid(unsafe_code)]
+
 use std::collections::HashSet;
 use std::io;
 
 use block::Device;
 use gfs2_format::dinode::{DINODE_BYTES, Dinode, Flags};
 use gfs2_format::directory::{DEPTH_MAX, Entry, LEAF_BYTES, Leaf, entries};
+use gfs2_format::resource_group::RindexEntry;
 use gfs2_format::{
     BlockKind, BlockSize, Geometry, HEADER_BYTES, Inum, Malformed, SUPERBLOCK_OFFSET, Superblock, disk_hash,
 };
@@ -15,6 +18,9 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 /// Maximum length of a directory leaf chain. Upstream has no limit, but a damaged chain may be a cycle.
 const CHAIN_MAX: usize = 1 << 16;
+
+/// A lower bound on a resource group's size, which limits how much of a damaged `rindex` is read.
+const GROUP_BLOCKS_MIN: u64 = 1024;
 
 /// The reason why a block, inode or path cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -290,6 +296,28 @@ impl<'a> Reader<'a> {
     /// If a component is missing or damaged.
     pub fn path(&self, path: &str) -> Result<Inode, ReadError> {
         self.walk(self.superblock.root_dir.addr.get(), path)
+    }
+
+    /// Reads the entries of the `rindex` file without validating them.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn resource_groups(&self, rindex: &Inode) -> Result<Vec<RindexEntry>, ReadError> {
+        let entries_max = self.device_blocks() / GROUP_BLOCKS_MIN + 1;
+        let bytes = self.read_prefix(rindex, entries_max * size_of::<RindexEntry>() as u64)?;
+        let (entries, _) = bytes.as_chunks::<{ size_of::<RindexEntry>() }>();
+        Ok(entries.iter().map(|entry| zerocopy::transmute!(*entry)).collect())
+    }
+
+    /// The end of the last resource group, in bytes. The superblock does not record a size.
+    ///
+    /// # Errors
+    /// If `rindex` cannot be found or read.
+    pub fn file_system_bytes(&self) -> Result<u64, ReadError> {
+        let groups = self.resource_groups(&self.system_file("rindex")?)?;
+        let sound = groups.iter().filter(|group| group.check(&self.geometry, u64::MAX).is_ok());
+        let blocks = sound.map(RindexEntry::end).max().unwrap_or(0);
+        Ok(blocks.saturating_mul(self.geometry.block.bytes() as u64))
     }
 
     fn walk(&self, from: u64, path: &str) -> Result<Inode, ReadError> {

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use control::ControlError;
 use gfs2_format::rgrp_plan::PlanError;
 
-use crate::reader::ReadError;
 use crate::strerror;
+use gfs2_reader::ReadError;
 
 /// The reason why a command failed. Where gfs2-utils has a message for the case, the text is the same.
 #[derive(Debug, thiserror::Error)]

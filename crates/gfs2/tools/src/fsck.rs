@@ -21,9 +21,9 @@ use gfs2_format::{BlockKind, Superblock};
 use rustix::io::Errno;
 use zerocopy::IntoBytes;
 
-use crate::reader::Reader;
 use crate::{contents, device_file, strerror};
 use exclusion::{ensure_still_unused, ensure_unused};
+use gfs2_reader::Reader;
 pub use options::command_line;
 use options::{Mode, Options};
 use printer::Printer;

@@ -21,7 +21,6 @@ mod mkfs;
 mod mounted;
 mod other_nodes;
 mod quota;
-pub mod reader;
 mod show;
 mod stripe;
 mod tune;

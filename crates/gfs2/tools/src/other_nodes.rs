@@ -14,7 +14,7 @@ use block::FileDevice;
 use gfs2_format::Superblock;
 use zerocopy::IntoBytes;
 
-use crate::reader::Reader;
+use gfs2_reader::Reader;
 use live_lock::LiveLock;
 
 /// What is known of other nodes' use of a device.

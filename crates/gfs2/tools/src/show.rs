@@ -17,8 +17,8 @@ use gfs2_format::{BlockKind, HEADER_BYTES, MetaHeader, SUPERBLOCK_OFFSET, Superb
 use serde_json::{Value, json};
 use zerocopy::FromBytes;
 
-use crate::reader::{ReadError, Reader};
 use disk_map::{BlockRole, DiskMap};
+use gfs2_reader::{ReadError, Reader};
 pub use page::Page;
 
 /// The block shown if the user names none.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gfs2_fs::QuotaMode;
-use gfs2_tools::reader::{Inode, Reader};
+use gfs2_reader::{Inode, Reader};
 
 use super::cells::{self, CELLS};
 use super::fsck::{self, Damage};

@@ -8,7 +8,7 @@ use gfs2_check::{Finding, FindingKind, Observer};
 use gfs2_format::HEADER_BYTES;
 use gfs2_format::dinode::{Dinode, Timestamp};
 use gfs2_format::quota::{Quota, QuotaChange, QuotaId};
-use gfs2_tools::reader::{ReadError, Reader};
+use gfs2_reader::{ReadError, Reader};
 use zerocopy::FromBytes;
 
 use super::template::{QUOTA_BASE, USERS};

@@ -1,9 +1,13 @@
 //! Detects file systems and other data that writing meta-data would destroy.
 
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use block::FileDevice;
 use drbd_format::meta::{Layout, Placement};
+use gfs2_format::{SUPERBLOCK_OFFSET, Superblock};
+use gfs2_reader::Reader;
 
 use super::{Failed, MetaDisk, is_confirmed, open_attached};
 
@@ -29,7 +33,7 @@ enum Contents {
     Nothing,
     /// The device holds data without a known signature.
     SomeData,
-    /// A file system that occupies `bytes` bytes.
+    /// A file system, or a physical volume of LVM, that occupies `bytes` bytes.
     FileSystem { name: &'static str, bytes: u64 },
     /// The device holds data with a known signature, called `name`, but how much of the device that data
     /// occupies cannot be determined.
@@ -40,6 +44,7 @@ fn recognise(data: &[u8]) -> Contents {
     let has = |offset: usize, magic: &[u8]| data.get(offset..).is_some_and(|rest| rest.starts_with(magic));
     let bytes4 = |offset: usize| data.get(offset..).and_then(|rest| rest.first_chunk::<4>()).copied();
     let le32 = |offset: usize| u64::from(bytes4(offset).map_or(0, u32::from_le_bytes));
+    let le64 = |offset: usize| le32(offset + 4) << 32 | le32(offset);
     if data.iter().all(|&byte| byte == 0) {
         return Contents::Nothing;
     }
@@ -48,14 +53,20 @@ fn recognise(data: &[u8]) -> Contents {
         return Contents::Unsized { name: "swap space signature" };
     }
     if has(0x218, b"LVM2") {
-        return Contents::Unsized { name: "LVM2 physical volume signature" };
+        // The label points to the volume's header, in which the size follows a UUID of 32 bytes.
+        let name = "LVM2 physical volume signature";
+        return match le64(0x220 + le32(0x214).min(0x200) as usize) {
+            0 => Contents::Unsized { name },
+            bytes => Contents::FileSystem { name, bytes },
+        };
     }
     if has(0x438, &[0x53, 0xef]) {
         let name = if le32(0x45c) & 4 == 4 { "ext3 filesystem" } else { "ext2 filesystem" };
-        let block_bytes = 1024_u64 << le32(0x418).min(2);
-        return Contents::FileSystem { name, bytes: le32(0x404) * block_bytes };
+        let block_bytes = 1024_u64 << le32(0x418).min(6);
+        let is_64_bit = le32(0x460) & 0x80 != 0;
+        let blocks = le32(0x404) | if is_64_bit { le32(0x550) << 32 } else { 0 };
+        return Contents::FileSystem { name, bytes: blocks.saturating_mul(block_bytes) };
     }
-    let le64 = |offset: usize| le32(offset + 4) << 32 | le32(offset);
     if has(0x8000, b"JFS1") {
         return Contents::FileSystem {
             name: "JFS filesystem",
@@ -72,14 +83,33 @@ fn recognise(data: &[u8]) -> Contents {
         let blocks = blocks.map_or(0, u64::from_be_bytes);
         return Contents::FileSystem { name: "xfs filesystem", bytes: blocks.saturating_mul(block_bytes) };
     }
+    if has(0x10040, b"_BHRfS_M") {
+        // The size of this device's part, since Btrfs can span several.
+        return Contents::FileSystem { name: "btrfs filesystem", bytes: le64(0x100d1) };
+    }
     Contents::SomeData
+}
+
+/// Like [`recognise`], and also for GFS2, whose size is not in `data`, the start of `file`.
+fn examine(file: &File, data: &[u8]) -> Contents {
+    let gfs2 = || {
+        Superblock::read(data.get(SUPERBLOCK_OFFSET as usize..)?).ok()?;
+        let device = file.try_clone().and_then(FileDevice::of).ok()?;
+        let bytes = Reader::new(&device).and_then(|reader| reader.file_system_bytes()).ok()?;
+        Some(Contents::FileSystem { name: "gfs2 filesystem", bytes })
+    };
+    match recognise(data) {
+        Contents::SomeData => gfs2().unwrap_or(Contents::SomeData),
+        found => found,
+    }
 }
 
 /// Returns the name and the size in bytes of the file system on an attached disk, if it records one that is known.
 pub fn file_system_on(disk: &Path) -> Option<(&'static str, u64)> {
     let mut data = vec![0; PROBE_BYTES];
-    open_attached(disk).and_then(|file| file.read_exact_at(&mut data, 0)).ok()?;
-    match recognise(&data) {
+    let file = open_attached(disk).ok()?;
+    file.read_exact_at(&mut data, 0).ok()?;
+    match examine(&file, &data) {
         Contents::FileSystem { name, bytes } => Some((name, bytes)),
         _ => None,
     }
@@ -90,7 +120,7 @@ pub fn file_system_on(disk: &Path) -> Option<(&'static str, u64)> {
 pub fn check(disk: &MetaDisk, layout: &Layout, force: bool) -> Result<(), Failed> {
     let mut data = vec![0; PROBE_BYTES.min(usize::try_from(disk.bytes).unwrap_or(usize::MAX))];
     disk.read_at(&mut data, 0)?;
-    let found = recognise(&data);
+    let found = examine(&disk.file, &data);
     let name = match found {
         Contents::Nothing => return Ok(()),
         Contents::SomeData => "some data",
@@ -153,6 +183,17 @@ mod tests {
         let mut ext = with(0x438, &[0x53, 0xef]);
         ext[0x404..0x408].copy_from_slice(&65536_u32.to_le_bytes());
         assert_eq!(recognise(&ext), Contents::FileSystem { name: "ext2 filesystem", bytes: 64 << 20 });
+        (ext[0x460], ext[0x550]) = (0x80, 1);
+        let bytes = (1 << 42) + (64 << 20);
+        assert_eq!(recognise(&ext), Contents::FileSystem { name: "ext2 filesystem", bytes });
+        let mut lvm = with(0x214, b"\x20\0\0\0LVM2 001");
+        let name = "LVM2 physical volume signature";
+        assert_eq!(recognise(&lvm), Contents::Unsized { name });
+        lvm[0x240..0x248].copy_from_slice(&(64_u64 << 20).to_le_bytes());
+        assert_eq!(recognise(&lvm), Contents::FileSystem { name, bytes: 64 << 20 });
+        let mut btrfs = with(0x10040, b"_BHRfS_M");
+        btrfs[0x100d1..0x100d9].copy_from_slice(&(64_u64 << 20).to_le_bytes());
+        assert_eq!(recognise(&btrfs), Contents::FileSystem { name: "btrfs filesystem", bytes: 64 << 20 });
         let mut jfs = with(0x8000, b"JFS1");
         jfs[0x8008..0x8010].copy_from_slice(&16384_u64.to_le_bytes());
         jfs[0x8018..0x801c].copy_from_slice(&4096_u32.to_le_bytes());

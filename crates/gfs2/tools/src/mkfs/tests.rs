@@ -14,7 +14,7 @@ use rustix::fs::SeekFrom;
 
 use super::{Options, parameters};
 use crate::make::{Image, NewFileSystem};
-use crate::reader::Reader;
+use gfs2_reader::Reader;
 
 const ORIGINAL: &str = "/usr/sbin/mkfs.gfs2";
 

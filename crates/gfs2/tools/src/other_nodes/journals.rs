@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use gfs2_format::log::{LogHeader, UNMOUNT};
 
-use crate::reader::{Inode, Reader};
+use gfs2_reader::{Inode, Reader};
 
 /// The most blocks that one search for a log header reads. It exceeds a transaction in a journal of the default size.
 const SEARCH_BLOCKS_MAX: usize = 1 << 15;

@@ -6,7 +6,7 @@ use gfs2_format::{BlockKind, HEADER_BYTES};
 use serde_json::json;
 
 use super::page::Page;
-use crate::reader::{ReadError, Reader, nonzero_pointers};
+use gfs2_reader::{ReadError, Reader, nonzero_pointers};
 
 /// Adds a table to `page` that lists the extended attributes in one attribute block.
 pub fn block(page: &mut Page, block: &[u8]) {

@@ -8,7 +8,7 @@ use zerocopy::FromBytes;
 
 use super::page::Page;
 use super::{block_or_none, time};
-use crate::reader::nonzero_pointers;
+use gfs2_reader::nonzero_pointers;
 
 /// The name of a `DT_*` file type, or the number if it is unknown.
 fn kind(number: u16) -> Value {

@@ -2,12 +2,8 @@
 
 use gfs2_format::resource_group::{BlockState, RindexEntry, state};
 use gfs2_format::{BlockKind, SUPERBLOCK_OFFSET};
-use zerocopy::FromBytes;
 
-use crate::reader::{Inode, ReadError, Reader};
-
-/// A lower bound on a resource group's size, which limits how much of a damaged `rindex` is read.
-const GROUP_BLOCKS_MIN: u64 = 1024;
+use gfs2_reader::{Inode, ReadError, Reader};
 
 /// The path and dinode address of a GFS2 system file or directory, such as `rindex` or a journal.
 #[derive(Clone, Debug)]
@@ -40,17 +36,6 @@ pub enum BlockRole {
     Block(RindexEntry, Option<BlockState>),
     /// A block outside all resource groups.
     Unused,
-}
-
-/// Reads the entries of the `rindex` file without validating them.
-///
-/// # Errors
-/// If the file cannot be read.
-pub fn index(reader: &Reader<'_>, rindex: &Inode) -> Result<Vec<RindexEntry>, ReadError> {
-    let entries_max = reader.device_blocks() / GROUP_BLOCKS_MIN + 1;
-    let bytes = reader.read_prefix(rindex, entries_max * size_of::<RindexEntry>() as u64)?;
-    let entries = bytes.as_chunks::<{ size_of::<RindexEntry>() }>().0.iter();
-    Ok(entries.filter_map(|bytes| RindexEntry::read_from_bytes(bytes).ok()).collect())
 }
 
 impl<'a> DiskMap<'a> {
@@ -87,7 +72,7 @@ impl<'a> DiskMap<'a> {
 
     fn read_groups(&self) -> Result<Vec<RindexEntry>, ReadError> {
         let (geometry, blocks) = (&self.reader.geometry, self.reader.device_blocks());
-        let mut groups = index(&self.reader, &self.reader.system_file("rindex")?)?;
+        let mut groups = self.reader.resource_groups(&self.reader.system_file("rindex")?)?;
         groups.retain(|entry| entry.check(geometry, blocks).is_ok());
         groups.sort_by_key(|entry| entry.addr.get());
         Ok(groups)

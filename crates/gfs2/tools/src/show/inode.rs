@@ -7,7 +7,7 @@ use serde_json::json;
 use super::disk_map::{BlockRole, DiskMap};
 use super::page::Page;
 use super::{attributes, block_or_none, bytes, directory, flags, system_file, time};
-use crate::reader::{Inode, ReadError, nonzero_pointers};
+use gfs2_reader::{Inode, ReadError, nonzero_pointers};
 
 const FLAGS: &[(u32, &str)] = &[
     (Flags::JDATA.0, "journaled data"),

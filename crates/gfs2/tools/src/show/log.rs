@@ -10,7 +10,7 @@ use zerocopy::FromBytes;
 
 use super::page::Page;
 use super::{flags, time};
-use crate::reader::{Inode, ReadError, Reader, nonzero_pointers};
+use gfs2_reader::{Inode, ReadError, Reader, nonzero_pointers};
 
 const FLAGS: &[(u32, &str)] = &[
     (UNMOUNT, "unmount"),

@@ -5,10 +5,10 @@ use gfs2_format::{BlockKind, HEADER_BYTES};
 use serde_json::{Value, json};
 use zerocopy::FromBytes;
 
-use super::disk_map::{self, DiskMap};
+use super::disk_map::DiskMap;
 use super::log;
 use super::page::Page;
-use crate::reader::{Inode, ReadError, Reader};
+use gfs2_reader::{Inode, ReadError, Reader};
 
 /// Adds the decoded content of the GFS2 system file at `path`, such as `rindex` or a journal, to the output
 /// of `lockstep gfs2 show`. Returns false if its format is not known.
@@ -50,7 +50,7 @@ pub fn content(page: &mut Page, map: &DiskMap<'_>, path: &str, inode: &Inode) ->
 
 fn index(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<(), ReadError> {
     let mut rows = Vec::new();
-    for (number, entry) in disk_map::index(reader, inode)?.into_iter().enumerate() {
+    for (number, entry) in reader.resource_groups(inode)?.into_iter().enumerate() {
         if let Err(malformed) = entry.check(&reader.geometry, reader.device_blocks()) {
             page.fault(format!("entry {number}: {malformed}"));
         }

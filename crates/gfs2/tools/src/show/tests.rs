@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::disk_map::DiskMap;
 use super::{explain, find};
 use crate::make::{Image, NewFileSystem};
-use crate::reader::Reader;
+use gfs2_reader::Reader;
 
 const BLOCKS: u64 = 6000;
 

@@ -9,9 +9,8 @@ use anyhow::{Context, ensure};
 use block::FileDevice;
 use gfs2_format::dinode::DINODE_BYTES;
 use gfs2_format::log::LogHeader;
-use gfs2_format::resource_group::RindexEntry;
 use gfs2_format::{HEADER_BYTES, SUPERBLOCK_OFFSET};
-use gfs2_tools::reader::{Inode, ReadError, Reader};
+use gfs2_reader::{Inode, ReadError, Reader};
 use zerocopy::{FromBytes, big_endian::U64};
 
 use super::stage::{Implementation, Stage};
@@ -113,12 +112,7 @@ fn content(reader: &Reader<'_>, inode: &Inode) -> Result<u64, ReadError> {
 /// covers it.
 fn group_of(reader: &Reader<'_>, name: &str) -> Result<(u64, u64), ReadError> {
     let addr = reader.path(name)?.addr;
-    let index = reader.read_prefix(&reader.system_file("rindex")?, 1 << 20)?;
-    let groups = index
-        .as_chunks::<{ size_of::<RindexEntry>() }>()
-        .0
-        .iter()
-        .filter_map(|entry| RindexEntry::read_from_bytes(entry).ok());
+    let groups = reader.resource_groups(&reader.system_file("rindex")?)?;
     let group = groups.into_iter().find(|group| group.contains(addr));
     let group = group.ok_or_else(|| ReadError::NotFound("its resource group".to_owned()))?;
     Ok((group.addr.get(), group.position(addr, &reader.geometry).0.into()))

@@ -6,9 +6,7 @@ use std::path::Path;
 
 use anyhow::ensure;
 use block::FileDevice;
-use gfs2_format::resource_group::RindexEntry;
-use gfs2_tools::reader::{ReadError, Reader};
-use zerocopy::FromBytes;
+use gfs2_reader::{ReadError, Reader};
 
 use super::stage::{Implementation, STATFS_SCRIPT, Stage};
 
@@ -38,12 +36,7 @@ fn may_differ(disk: &Path) -> Result<BTreeSet<u64>, ReadError> {
     let index = reader.system_file("rindex")?;
     let content = reader.map(&index, 0)?;
     blocks.extend([Some(index.addr), content].into_iter().flatten());
-    let groups = reader.read_prefix(&index, 1 << 20)?;
-    let groups = groups
-        .as_chunks::<{ size_of::<RindexEntry>() }>()
-        .0
-        .iter()
-        .filter_map(|entry| RindexEntry::read_from_bytes(entry).ok());
+    let groups = reader.resource_groups(&index)?.into_iter();
     for group in groups.filter(|group| content.is_some_and(|block| group.contains(block))) {
         let part = content.map_or(0, |block| group.position(block, &reader.geometry).0);
         blocks.extend([group.addr.get(), group.addr.get() + u64::from(part)]);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use block::FileDevice;
-use gfs2_tools::reader::Reader;
+use gfs2_reader::Reader;
 
 use super::cluster::{Cluster, OPTIONS};
 use super::job::Job;

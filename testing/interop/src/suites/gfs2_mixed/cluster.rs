@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use block::FileDevice;
-use gfs2_tools::reader::Reader;
+use gfs2_reader::Reader;
 use tempfile::TempDir;
 
 use super::capture::Capture;

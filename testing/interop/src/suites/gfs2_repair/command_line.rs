@@ -8,7 +8,7 @@ use anyhow::ensure;
 use block::Device;
 use gfs2_format::SUPERBLOCK_OFFSET;
 use gfs2_images::{Disk, Recipe};
-use gfs2_tools::reader::Reader;
+use gfs2_reader::Reader;
 
 use super::Fsck;
 use crate::lockstep;
