@@ -216,6 +216,10 @@ fn check_differences(subject: &mut Subject, device: &DeviceStatus) {
     if device.has_differences && (is_apart || !device.connection.is_connected()) {
         let reason = "a verify has found blocks that differ, and either disk may have the only sound copy";
         subject.raise(&condition::MIRROR_OUT_OF_SYNC, reason);
+        let action = "Before the nodes connect, save the blocks that differ from both backing devices: the node that \
+                      was Primary last overwrites the other's.";
+        advise(subject, &condition::MIRROR_STANDALONE, action);
+        advise(subject, &condition::MIRROR_DISCONNECTED, action);
     }
 }
 
@@ -304,6 +308,7 @@ mod tests {
         let subjects = Reporter::default().subjects(&status);
         assert!(subjects.iter().all(|subject| raised(subject, &condition::MIRROR_OUT_OF_SYNC).is_some()));
         assert!(raised(&subjects[0], &condition::MIRROR_DISK_DEGRADED).unwrap().action.starts_with("Before"));
+        assert!(raised(&subjects[1], &condition::MIRROR_STANDALONE).unwrap().action.starts_with("Before"));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use crate::connection::Connection;
 use crate::context::Context;
 use crate::device::Device;
 use crate::metadata::disk::Disk;
+use crate::state::split_brain::has_policy;
 
 impl Device {
     /// Builds the `P_SIZES` packet from the device's current sizes.
@@ -62,7 +63,10 @@ impl Device {
 
     pub(crate) fn send_uuids(&mut self, ctx: &mut Context, connection: &Connection) {
         let discard = connection.connect_params().discard_my_data;
-        if let Some(uuids) = self.uuids(discard) {
+        if let Some(mut uuids) = self.uuids(discard) {
+            if has_policy(connection.options()) {
+                uuids.flags.0 |= UuidFlags::OBEYS_CHOICE;
+            }
             self.uuid_exchange.sent(&uuids);
             connection.send(ctx, self.volume(), Packet::Uuids(uuids), None);
         }

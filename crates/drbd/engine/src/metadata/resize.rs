@@ -156,6 +156,13 @@ impl Resizer<'_> {
         if let Err(error_code) = device.check_resize(&params, protocol) {
             return self.ctx.reply(ticket, Err(refused(error_code)));
         }
+        if device.has_differences() {
+            let detail = "a verify has found blocks that differ, and the resync after a resize would overwrite one \
+                          disk's copy of them; repair them first, as \"The copies differ\" in failures-drbd.md describes";
+            return self
+                .ctx
+                .reply(ticket, Err(Refusal { code: code::RESIZE_RESYNC, detail: detail.to_owned() }));
+        }
         let Some(disk) = &mut device.disk else { return };
         let capacity = disk.present_layout().usable_sectors;
         if params.size_sectors > capacity {

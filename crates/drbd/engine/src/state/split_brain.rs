@@ -41,6 +41,11 @@ pub fn convert_peer_policy(theirs: u32) -> u32 {
     }
 }
 
+/// Whether any `after-sb` option is other than `disconnect`.
+pub fn has_policy(options: &NetOptions) -> bool {
+    [options.after_sb_0pri, options.after_sb_1pri, options.after_sb_2pri] != [0; 3]
+}
+
 /// The inputs to the recovery policies. Both nodes know the same values.
 #[derive(Clone, Copy, Debug)]
 pub struct SplitBrainInput {

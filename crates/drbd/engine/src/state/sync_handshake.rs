@@ -27,7 +27,16 @@ fn without_policies(options: &NetOptions) -> NetOptions {
     NetOptions { after_sb_0pri: 0, after_sb_1pri: 0, after_sb_2pri: 0, ..options.clone() }
 }
 
-/// Resolves a split brain by policy, or by `--discard-my-data`  on either node. Returns `None` if
+/// This node's part in the resync that the administrator has chosen with `--discard-my-data` on exactly one node.
+fn chosen_verdict(discards_own: bool, peer: UuidFlags) -> Option<Verdict> {
+    match (discards_own, peer.0 & UuidFlags::DISCARD_MY_DATA != 0) {
+        (true, false) => Some(Verdict::Target),
+        (false, true) => Some(Verdict::Source),
+        _ => None,
+    }
+}
+
+/// Resolves a split brain by policy, or as the administrator has chosen. Returns `None` if
 /// it stays unresolved. If the bitmaps track different generations they are incomplete, so the resync is a
 /// full one.
 fn resolve_split_brain(
@@ -35,16 +44,20 @@ fn resolve_split_brain(
     options: &NetOptions,
     verdict: Verdict,
     sides: SplitBrainInput,
-    discards_own: bool,
-    peer_discards: bool,
+    chosen: Option<Verdict>,
 ) -> Option<Verdict> {
     let is_distant = verdict == Verdict::SplitBrainDistant;
     let policies_apply = !is_distant || options.always_asbp;
     let automatic = if policies_apply { recover(options, sides) } else { Verdict::SplitBrain };
-    let (by, solved) = match (automatic, (discards_own, peer_discards)) {
+    let (by, solved) = match (automatic, chosen) {
+        (Verdict::Source | Verdict::Target, Some(chosen)) if chosen != automatic => {
+            let text = "Split-Brain detected but unresolved, dropping connection! The peer would follow the after-sb \
+                        policy, which contradicts --discard-my-data; set the policies to `disconnect` on both nodes";
+            ctx.log(Level::Error, text);
+            return None;
+        }
         (Verdict::Source | Verdict::Target, _) => ("automatically", automatic),
-        (_, (true, false)) => ("manually", Verdict::Target),
-        (_, (false, true)) => ("manually", Verdict::Source),
+        (_, Some(chosen)) => ("manually", chosen),
         _ => {
             ctx.log(Level::Error, "Split-Brain detected but unresolved, dropping connection!");
             return None;
@@ -159,15 +172,17 @@ impl SyncHandshake<'_> {
             // I/O must not win, because it lacks the latest writes.
             let options = connection.options();
             let is_new_connection = state.conn < C::Connected;
-            let options = if is_new_connection { options } else { &without_policies(options) };
-            let peer_discards = peer.flags.0 & UuidFlags::DISCARD_MY_DATA != 0;
+            // Nor do they apply against the administrator's choice, unless the peer applies them regardless.
+            let chosen = chosen_verdict(discard, peer.flags);
+            let is_overruled = chosen.is_some() && peer.flags.0 & UuidFlags::OBEYS_CHOICE != 0;
+            let options =
+                if is_new_connection && !is_overruled { options } else { &without_policies(options) };
             calls.push(Handler::InitialSplitBrain);
             let is_distant = verdict == Verdict::SplitBrainDistant;
             if (!is_distant || options.always_asbp) && is_primary_victim(options, sides) {
                 calls.push(Handler::PriLostAfterSb);
             }
-            let Some(solution) = resolve_split_brain(ctx, options, verdict, sides, discard, peer_discards)
-            else {
+            let Some(solution) = resolve_split_brain(ctx, options, verdict, sides, chosen) else {
                 calls.push(Handler::SplitBrain);
                 return Err(Mismatch::SplitBrain);
             };

@@ -312,6 +312,8 @@ impl UuidFlags {
     /// Both disks are declared identical, and the initial sync is skipped (`new-current-uuid
     /// --clear-bitmap`).
     pub const SKIP_INITIAL_SYNC: u64 = 8;
+    /// Lockstep's own, which the kernel ignores: the sender lets `DISCARD_MY_DATA` overrule its `after-sb` policies.
+    pub const OBEYS_CHOICE: u64 = 1 << 48;
 }
 
 /// A device's sizes and request limits (`struct p_sizes`).

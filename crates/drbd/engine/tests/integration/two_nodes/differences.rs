@@ -10,6 +10,7 @@ use units::SectorRange;
 
 use crate::two_nodes::bad_sectors::{device, last_superblock, succeeds};
 use crate::two_nodes::pair::Pair;
+use crate::two_nodes::sizes::PLAIN;
 
 const DETACH: AdminCommand = AdminCommand::Detach { volume: 0 };
 
@@ -45,6 +46,15 @@ fn neither_disk_is_detached_until_they_are_equal() {
     pair.settle_all();
     assert!((0..2).all(|n| !last_superblock(&pair, n).extension.has_differences));
     assert_eq!(pair.run_command(0, DETACH), 0);
+}
+
+#[test]
+fn a_resize_waits_until_the_disks_are_equal() {
+    let mut pair = verified();
+    for n in 0..2 {
+        let resize = AdminCommand::Resize { volume: 0, resize_params: PLAIN };
+        assert_eq!(pair.run_command(n, resize), code::RESIZE_RESYNC);
+    }
 }
 
 #[test]

@@ -23,8 +23,11 @@ fn all_are(pair: &Pair, connection: C, disk: D) -> bool {
 
 impl Pair {
     pub fn connect(&mut self, n: usize, connect_params: ConnectParams) -> i32 {
+        self.connect_with(n, net_options(), connect_params)
+    }
+
+    fn connect_with(&mut self, n: usize, options: NetOptions, connect_params: ConnectParams) -> i32 {
         let address = |n: usize| SocketAddr::from(([127, 0, 0, 1], n as u16 + 1));
-        let options = net_options();
         self.run_command(
             n,
             AdminCommand::Connect { local: address(n), peer: address(1 - n), options, connect_params },
@@ -68,6 +71,26 @@ fn discard_my_data_resolves_every_volume() {
         assert_eq!(pair.connect(0, ConnectParams::default()), 0);
         pair.until_holds(|pair| all_are(pair, C::Connected, D::UpToDate));
         assert_eq!(current_uuids(&pair, 1), survivor);
+    }
+}
+
+#[test]
+fn discard_my_data_overrules_a_policy() {
+    const DISCARD_LEAST_CHANGES: u32 = 4;
+    let options = NetOptions { after_sb_0pri: DISCARD_LEAST_CHANGES, ..net_options() };
+    // The policy breaks the tie the same way in both runs, so it contradicts one of the choices.
+    for victim in 0..2 {
+        let mut pair = split_brain(1);
+        for (n, volume) in (0..2).flat_map(|n| (0..VOLUMES).map(move |volume| (n, volume))) {
+            assert_eq!(pair.run_command(n, AdminCommand::Secondary { volume }), 0);
+        }
+        let survivor = current_uuids(&pair, 1 - victim);
+        for n in 0..2 {
+            let params = ConnectParams { discard_my_data: n == victim, tentative: false };
+            assert_eq!(pair.connect_with(n, options.clone(), params), 0);
+        }
+        pair.until_holds(|pair| all_are(pair, C::Connected, D::UpToDate));
+        assert_eq!(current_uuids(&pair, victim), survivor);
     }
 }
 

@@ -20,7 +20,7 @@ const IN_SYNC: (C, D, D) = (C::Connected, D::UpToDate, D::UpToDate);
 const SMALL: u64 = 9 << 20;
 const LARGE: u64 = 17 << 20;
 
-const PLAIN: ResizeParams = ResizeParams {
+pub const PLAIN: ResizeParams = ResizeParams {
     size_sectors: 0,
     assume_peer_has_space: false,
     assume_clean: false,
