@@ -37,6 +37,9 @@ pub enum Doubt {
     NoLockManager,
     #[error("the cluster has not seen these nodes leave, nor fenced them: {}", .0.join(", "))]
     Unfenced(Vec<String>),
+    /// The lock manager knows a mount only by its lock table, which a mount option can replace.
+    #[error("the DRBD peer is Primary, and may have it mounted with another lock table")]
+    PrimaryPeer,
 }
 
 /// Why another node has a file system mounted, or seems to.
@@ -44,6 +47,9 @@ pub enum Doubt {
 pub enum Evidence {
     #[error("the file system {table} is mounted in the cluster")]
     LiveLock { table: String },
+    /// Unlike the device of [`Self::LiveLock`], this one is no copy.
+    #[error("the file system {table} is mounted in the cluster, and the DRBD peer is Primary")]
+    LiveLockOfMirror { table: String },
     #[error("another node seems to have {table} mounted; its lockspace cannot be joined: {why}")]
     Lockspace { table: String, why: String },
     #[error("{journal} is in use and the DRBD peer is Primary, so the peer seems to have it mounted")]
@@ -51,10 +57,16 @@ pub enum Evidence {
 }
 
 impl Evidence {
+    /// Whether the evidence concerns this very device, and not only a file system of the same name.
+    pub fn is_of_this_device(&self) -> bool {
+        matches!(self, Self::LiveLockOfMirror { .. } | Self::PrimaryPeer { .. })
+    }
+
     /// The case in which no other node has the device mounted after all.
     pub fn misleads_if(&self) -> &'static str {
         match self {
             Self::LiveLock { .. } => "this device is a copy of it",
+            Self::LiveLockOfMirror { .. } => "this mirror is a copy of it",
             Self::Lockspace { .. } => "no node has this device mounted",
             Self::PrimaryPeer { .. } => "a crash has left the journal in that state",
         }
@@ -85,10 +97,14 @@ pub fn find_use_with(device: &FileDevice, path: &Path, dirty_journal: Option<Str
 /// `lock` is `None` for a file system that was made for one node.
 fn judge(table: String, lock: Option<LiveLock>, dirty_journal: Option<String>, is_peer_primary: bool) -> Use {
     match (lock, dirty_journal) {
+        (Some(LiveLock::Held), _) if is_peer_primary => Use::Mounted(Evidence::LiveLockOfMirror { table }),
         (Some(LiveLock::Held), _) => Use::Mounted(Evidence::LiveLock { table }),
         (Some(LiveLock::Refused(why)), _) => Use::Mounted(Evidence::Lockspace { table, why }),
         (_, None) => Use::None,
-        (Some(LiveLock::Free { unfenced }), Some(_)) if unfenced.is_empty() => Use::None,
+        (Some(LiveLock::Free { unfenced }), Some(journal)) if unfenced.is_empty() => match is_peer_primary {
+            true => Use::Dirty { journal, doubt: Some(Doubt::PrimaryPeer) },
+            false => Use::None,
+        },
         (_, Some(journal)) if is_peer_primary => Use::Mounted(Evidence::PrimaryPeer { journal }),
         (Some(LiveLock::Free { unfenced }), Some(journal)) => {
             Use::Dirty { journal, doubt: Some(Doubt::Unfenced(unfenced)) }
@@ -99,7 +115,7 @@ fn judge(table: String, lock: Option<LiveLock>, dirty_journal: Option<String>, i
 }
 
 /// Whether `path` is a device of Lockstep's DRBD or the kernel's, and its peer is Primary.
-fn is_peer_primary(path: &Path) -> bool {
+pub fn is_peer_primary(path: &Path) -> bool {
     let number = |path: &Path| path.metadata().ok().map(|metadata| metadata.rdev());
     let files: [PathBuf; 2] = [control::run_directory().join("proc/drbd"), "/proc/drbd".into()];
     let text: String = files.iter().filter_map(|file| std::fs::read_to_string(file).ok()).collect();
@@ -125,7 +141,11 @@ mod tests {
         let dirty = |lock, is_peer_primary| judge("a:b".to_owned(), lock, Some(journal()), is_peer_primary);
         let doubted = |doubt| Use::Dirty { journal: journal(), doubt };
         let lost = || vec!["bravo".to_owned()];
-        assert_eq!(dirty(Some(LiveLock::Free { unfenced: Vec::new() }), true), Use::None);
+        assert_eq!(dirty(Some(LiveLock::Free { unfenced: Vec::new() }), false), Use::None);
+        assert_eq!(
+            dirty(Some(LiveLock::Free { unfenced: Vec::new() }), true),
+            doubted(Some(Doubt::PrimaryPeer))
+        );
         assert_eq!(
             dirty(Some(LiveLock::Free { unfenced: lost() }), false),
             doubted(Some(Doubt::Unfenced(lost())))

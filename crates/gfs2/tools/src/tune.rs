@@ -14,6 +14,7 @@ use uuid::Uuid;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::getopt::{self, flag, option, value};
+use crate::other_nodes::{self, Use};
 use crate::{device_file, lock_table, strerror};
 
 const USAGE: &str =
@@ -103,10 +104,29 @@ fn run(matches: &ArgMatches) -> Result<String, Failure> {
     }
     if changes != Changes::default() {
         changes.apply(&mut superblock)?;
+        ensure_unused(&device, path)?;
         device.write_at(superblock.as_bytes(), SUPERBLOCK_OFFSET).map_err(failed)?;
         device.flush().map_err(failed)?;
     }
     Ok(if matches.get_flag("l") { list(&superblock) } else { String::new() })
+}
+
+/// A new lock table would hide another node's mount from later ones. A mount of the same name alone is no obstacle,
+/// because this is how a copy gets a name of its own.
+fn ensure_unused(device: &FileDevice, path: &Path) -> Result<(), Failure> {
+    if !other_nodes::is_peer_primary(path) {
+        return Ok(());
+    }
+    match other_nodes::find_use(device, path) {
+        Use::Mounted(evidence) => {
+            let (name, unless) = (path.display(), evidence.misleads_if());
+            Err((
+                format!("{name}: {evidence}. Unmount it there first. If {unless}, make the peer Secondary"),
+                DEVICE,
+            ))
+        }
+        Use::Dirty { .. } | Use::None => Ok(()),
+    }
 }
 
 fn open(path: &Path, writes: bool) -> Result<FileDevice, Failure> {

@@ -30,7 +30,9 @@ pub fn ensure_still_unused(device: &FileDevice, options: &Options, plan: &Plan<'
 
 fn permit_writing(found: &Use, options: &Options) -> Result<(), Failure> {
     let refusal = match found {
-        _ if options.is_copy && !matches!(found, Use::Mounted(Evidence::PrimaryPeer { .. })) => return Ok(()),
+        _ if options.is_copy && !matches!(found, Use::Mounted(evidence) if evidence.is_of_this_device()) => {
+            return Ok(());
+        }
         Use::None | Use::Dirty { doubt: None, .. } => return Ok(()),
         Use::Dirty { .. } | Use::Mounted(Evidence::Lockspace { .. }) if options.are_others_off => {
             return Ok(());
@@ -38,6 +40,9 @@ fn permit_writing(found: &Use, options: &Options) -> Result<(), Failure> {
         Use::Dirty { journal, doubt: Some(doubt) } => {
             let remedy = match doubt {
                 Doubt::NoLockManager => "Unmount it on all nodes, turn off those that you cannot reach,",
+                Doubt::PrimaryPeer => {
+                    "Make the peer Secondary; or check that it has not mounted this device,"
+                }
                 Doubt::Unfenced(_) => "Have them fenced; or turn them off yourself,",
             };
             format!(
@@ -48,7 +53,7 @@ fn permit_writing(found: &Use, options: &Options) -> Result<(), Failure> {
             let remedy = match evidence {
                 Evidence::LiveLock { .. } => "add --is-copy",
                 Evidence::Lockspace { .. } => "add --confirm-off",
-                Evidence::PrimaryPeer { .. } => "make the peer Secondary",
+                Evidence::LiveLockOfMirror { .. } | Evidence::PrimaryPeer { .. } => "make the peer Secondary",
             };
             let unless = evidence.misleads_if();
             format!("{evidence}. Nothing was changed. Unmount it on all nodes first. If {unless}, {remedy}")
@@ -70,6 +75,8 @@ mod tests {
             (Use::Dirty { journal: text(), doubt: Some(Doubt::NoLockManager) }, [false, true, true]),
             (Use::Mounted(Evidence::Lockspace { table: text(), why: text() }), [false, true, true]),
             (Use::Mounted(Evidence::LiveLock { table: text() }), [false, false, true]),
+            (Use::Dirty { journal: text(), doubt: Some(Doubt::PrimaryPeer) }, [false, true, true]),
+            (Use::Mounted(Evidence::LiveLockOfMirror { table: text() }), [false, false, false]),
             (Use::Mounted(Evidence::PrimaryPeer { journal: text() }), [false, false, false]),
         ] {
             let is_permitted = |flag: &str| {
