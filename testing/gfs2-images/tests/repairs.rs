@@ -9,6 +9,7 @@ use gfs2_check::undo::{self, UndoError};
 use gfs2_check::{Error, Finding, Observer, Plan};
 use gfs2_format::dinode::{DINODE_BYTES, Dinode};
 use gfs2_format::directory::{find, replace};
+use gfs2_format::log::LogHeader;
 use gfs2_format::{BlockKind, HEADER_BYTES, SUPERBLOCK_OFFSET, Superblock};
 use gfs2_fs::{FileSystem, FileType, NewInode, OpenError, Options, Timestamp};
 use gfs2_images::{Disk, Image, Inventory, Recipe, Targets};
@@ -176,6 +177,42 @@ fn a_group_that_was_added_keeps_its_size_without_its_entry_and_its_header() {
     let rindex = Reader::new(&disk).unwrap().system_file("rindex").unwrap().addr;
     [added, rindex].into_iter().for_each(|addr| zero(&disk, addr..addr + 1));
     assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all));
+}
+
+#[test]
+fn a_wrong_height_costs_no_block() {
+    const HEIGHT_AT: u64 = 138;
+    let all = Inventory::of(&PLAIN.disk);
+    for (right, wrong) in [(1, 2_u16), (3, 1), (3, 4)] {
+        let disk = PLAIN.disk.copy();
+        let is_unstuffed =
+            |addr: &u64| Dinode::from_block(&block(&disk, *addr)).is_ok_and(|it| it.size > 4096);
+        let file = files_of_height(&disk, right).into_iter().find(is_unstuffed).unwrap();
+        disk.write_at(&wrong.to_be_bytes(), file * 4096 + HEIGHT_AT).unwrap();
+        assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all), "{right} to {wrong}");
+    }
+}
+
+#[test]
+fn damage_to_a_dirty_journal_that_spares_its_log_costs_no_file() {
+    let image = Recipe { is_dirty: true, ..Recipe::PLAIN }.make().unwrap();
+    let all = Inventory::of(&image.unmounted);
+    let reader = Reader::new(&image.disk).unwrap();
+    let journal = reader.system_file("jindex/journal0").unwrap();
+    let headers = reader.content_blocks(&journal).unwrap().into_iter().filter_map(|(at, addr)| {
+        Some((LogHeader::read(&block(&image.disk, addr), at as u32).ok()?.sequence.get(), addr))
+    });
+    let (_, head) = headers.max().unwrap();
+    let [(_, indirect), (first_pointer, _)] = first_pointers(&image.disk, journal.addr)[..] else { panic!() };
+    for offset in [first_pointer, first_pointer + 500 * 8, indirect * 4096, head * 4096 + 1000] {
+        let disk = image.disk.copy();
+        disk.write_at(&[0xff], offset).unwrap();
+        let (cut, repairs) = (disk.copy(), plan(&disk, ""));
+        for writes in disk.record(|| repairs.write().unwrap()) {
+            writes.iter().for_each(|(offset, bytes)| cut.write_at(bytes, *offset).unwrap());
+            assert_eq!(all.survivors_in(&repair(&cut.copy(), "")), all.survivors_in(&all), "byte {offset}");
+        }
+    }
 }
 
 #[test]

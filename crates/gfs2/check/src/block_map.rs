@@ -70,6 +70,45 @@ impl BlockMap {
     }
 }
 
+/// Corrects a file's `di_height` if its pointers add up to `di_blocks` only at the height that its size needs. At a wrong
+/// height, intact blocks would be freed.
+pub(crate) fn correct_height(draft: &Draft<'_>, inode: &mut Inode<&mut [u8]>) -> Result {
+    let (dinode, geometry) = (*inode.dinode(), draft.geometry());
+    let size = dinode.size.get();
+    let needed = if size <= geometry.stuffed_bytes_max as u64 { 0 } else { geometry.height_for(size) };
+    if dinode.height == needed {
+        return Ok(());
+    }
+    let recorded = dinode.blocks.get().saturating_sub(1 + u64::from(dinode.eattr != 0));
+    let adds_up = |height: u16| -> Result<bool> {
+        let mut left = recorded.min(draft.blocks().end);
+        Ok(count_down(draft, inode.body(), height, &mut left)? && left == 0)
+    };
+    if adds_up(needed)? && !adds_up(dinode.height.get())? {
+        inode.correct("di_height", |dinode| &mut dinode.height, needed.into());
+    }
+    Ok(())
+}
+
+/// Subtracts from `left` the blocks of a tree of `height` whose top is `area`. Returns false if it has more, or a bad pointer.
+fn count_down(draft: &Draft<'_>, area: &[u8], height: u16, left: &mut u64) -> Result<bool> {
+    let Some(below) = height.checked_sub(1) else { return Ok(true) };
+    for addr in pointers(area).iter().map(|pointer| pointer.get()).filter(|addr| *addr != 0) {
+        if *left == 0 || !draft.blocks().contains(&addr) {
+            return Ok(false);
+        }
+        *left -= 1;
+        if below > 0 {
+            let block = draft.read(addr)?;
+            let is_indirect = BlockKind::of(&block) == Some(BlockKind::Indirect);
+            if !is_indirect || !count_down(draft, &block[HEADER_BYTES..], below, left)? {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
 /// Gives an inode without content the new blocks `addresses`. `content` gets the index and the address of each.
 pub(crate) fn build(
     draft: &Draft<'_>,

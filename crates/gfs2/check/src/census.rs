@@ -7,7 +7,7 @@ use gfs2_format::resource_group::BlockState;
 use gfs2_format::{BlockKind, HEADER_BYTES};
 use zerocopy::big_endian::U64;
 
-use crate::block_map::pointers_mut;
+use crate::block_map::{correct_height, pointers_mut};
 use crate::directory::{self, DIRECTORY};
 use crate::draft::{Draft, Stage};
 use crate::error::Result;
@@ -155,6 +155,7 @@ impl Pass<'_> {
     fn visit_file(&mut self, inode: &mut Inode<&mut [u8]>, walk: &mut Walk) -> Result {
         let link = Link { inum: inode.inum(), kind: inode.kind(), parent: None };
         self.census.ledger.add_inode(link, inode.dinode().nlink.get());
+        correct_height(self.draft, inode)?;
         if let Some(below) = inode.dinode().height.get().checked_sub(1) {
             self.walk(walk, (walk.inode, DINODE_BYTES), inode.body_mut(), below)?;
         }

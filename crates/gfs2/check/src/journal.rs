@@ -25,13 +25,20 @@ pub(crate) enum Ending {
 
 /// Maps a journal whose size is valid.
 fn open(draft: &Draft<'_>, jid: u32, inode: &Inode) -> Result<Option<Journal>> {
+    Ok(with_content(draft, jid, inode, &content_of(draft, inode)?))
+}
+
+fn content_of(draft: &Draft<'_>, inode: &Inode) -> Result<Vec<u64>> {
+    Ok(BlockMap::read(draft, inode, inode.dinode().size.get() >> draft.geometry().block.shift())?.content)
+}
+
+fn with_content(draft: &Draft<'_>, jid: u32, inode: &Inode, content: &[u64]) -> Option<Journal> {
     let (size, block) = (inode.dinode().size.get(), draft.geometry().block);
-    let content = BlockMap::read(draft, inode, size >> block.shift())?.content;
     let extents = content.chunk_by(|one, next| *one != 0 && one + 1 == *next).scan(0, |logical, run| {
         let (physical, blocks) = (Some(run[0]).filter(|addr| *addr != 0), run.len() as u64);
         Some(Extent { logical: std::mem::replace(logical, *logical + blocks), physical, blocks })
     });
-    Ok(Journal::new(jid, inode.addr(), size, block, &Vec::from_iter(extents)).ok())
+    Journal::new(jid, inode.addr(), size, block, &Vec::from_iter(extents)).ok()
 }
 
 /// Returns the newest log header, and whether the sequence numbers rise all the way around to it.
@@ -39,6 +46,7 @@ fn survey(draft: &Draft<'_>, report: &Report<'_>, journal: &Journal) -> Result<(
     let (shift, blocks) = (draft.geometry().block.shift(), u64::from(journal.blocks));
     let (mut head, mut descents): (Option<LogHeader>, u32) = (None, 0);
     let (mut ends, mut at): (Option<(u64, u64)>, u32) = (None, 0);
+    let mut torn: Option<LogHeader> = None;
     let mut buffer = vec![0; READ_BYTES_MAX as usize];
     while at < journal.blocks {
         report.progress("Checking the journals", at.into(), blocks)?;
@@ -52,6 +60,8 @@ fn survey(draft: &Draft<'_>, report: &Report<'_>, journal: &Journal) -> Result<(
                     descents += u32::from(ends.is_some_and(|(_, last)| sequence <= last));
                     ends = Some((ends.map_or(sequence, |(first, _)| first), sequence));
                     head = head.filter(|head| head.sequence > sequence).or(Some(header));
+                } else if let Ok(header) = LogHeader::read_without_crc(block, at) {
+                    torn = torn.filter(|torn| torn.sequence > header.sequence).or(Some(header));
                 }
                 at += 1;
             }
@@ -59,7 +69,12 @@ fn survey(draft: &Draft<'_>, report: &Report<'_>, journal: &Journal) -> Result<(
     }
     // The step from the last header to the first closes the ring.
     descents += u32::from(ends.is_some_and(|(first, last)| first <= last));
-    Ok((head.filter(|head| head.sequence < SEQUENCE_MAX), descents == 1))
+    let head = head.filter(|head| head.sequence < SEQUENCE_MAX);
+    // A header is written only once its transaction is on the disk, so even a damaged one proves a commit.
+    let commits = |torn: &LogHeader| {
+        head.is_some_and(|head| torn.sequence == head.sequence + 1) && torn.flags.get() & UNMOUNT == 0
+    };
+    Ok((torn.filter(commits).or(head), descents == 1))
 }
 
 /// Replays a journal in the draft if it is dirty.
@@ -70,24 +85,75 @@ pub(crate) fn recover(draft: &Draft<'_>, report: &Report<'_>, jid: u32, inode: &
         return Ok(Ending::Damaged(0));
     };
     let is_dirty = head.flags.get() & UNMOUNT == 0;
-    if is_dirty {
-        report.found(FindingKind::DirtyJournal, format_args!("journal{jid}: it is dirty; replaying it"));
-        match journal.replay(&draft.in_stage(Stage::Replay), &head) {
-            Ok(_) => {}
-            Err(JournalError::Corrupt { damage, .. }) => {
-                report.damage(format_args!(
-                    "journal{jid}: {damage}; clearing it, so the latest changes are lost"
-                ));
-                return Ok(Ending::Damaged(head.sequence.get()));
-            }
-            Err(JournalError::Disk { source, .. }) => return Err(cause(source)),
-        }
+    if is_dirty && !replay(draft, report, &journal, &head)? {
+        return Ok(Ending::Damaged(head.sequence.get()));
     }
     if !is_ordered {
         report.damage(format_args!("journal{jid}: its log headers are out of order; clearing it"));
         return Ok(Ending::Damaged(head.sequence.get()));
     }
     Ok(if is_dirty { Ending::Replayed(head) } else { Ending::Clean(head) })
+}
+
+/// Returns whether the whole log could be replayed.
+fn replay(draft: &Draft<'_>, report: &Report<'_>, journal: &Journal, head: &LogHeader) -> Result<bool> {
+    let jid = journal.jid;
+    report.found(FindingKind::DirtyJournal, format_args!("journal{jid}: it is dirty; replaying it"));
+    match journal.replay(&draft.in_stage(Stage::Replay), head) {
+        Ok(_) => Ok(true),
+        Err(JournalError::Corrupt { damage, .. }) => {
+            report
+                .damage(format_args!("journal{jid}: {damage}; clearing it, so the latest changes are lost"));
+            Ok(false)
+        }
+        Err(JournalError::Disk { source, .. }) => Err(cause(source)),
+    }
+}
+
+/// Replays a journal whose block map has holes, and which is therefore replaced afterwards.
+pub(crate) fn salvage(draft: &Draft<'_>, report: &Report<'_>, jid: u32, inode: &Inode) -> Result {
+    let stated = content_of(draft, inode)?;
+    let Some(journal) = with_content(draft, jid, inode, &without_holes(draft, &stated)) else {
+        return Ok(());
+    };
+    let (Some(head), true) = survey(draft, report, &journal)? else { return Ok(()) };
+    if head.flags.get() & UNMOUNT != 0 || may_hide_newer(draft, &journal, &stated, &head)? {
+        return Ok(());
+    }
+    if replay(draft, report, &journal, &head)? {
+        // The log is its own: it has led here. The block after it may be another file's, so the head is rewritten.
+        let at = head.block.get();
+        let (sequence, addr) = (head.sequence.get() + 1, journal.address(at));
+        let clean = LogHeader::new(jid, sequence, UNMOUNT | USERSPACE, 0, at, addr, inode.addr());
+        draft.write(Stage::Recovered, addr, &clean.into_block(draft.block_bytes()))?;
+    }
+    Ok(())
+}
+
+/// Guesses the blocks of holes from their neighbours, because journals are nearly contiguous. A hole stays if its guess is
+/// off the device.
+fn without_holes(draft: &Draft<'_>, stated: &[u64]) -> Vec<u64> {
+    let first = stated.iter().position(|addr| *addr != 0).unwrap_or(0);
+    let before_start = stated[first].saturating_sub(first as u64 + 1);
+    let guess = |previous: &mut u64, addr: &u64| {
+        *previous = if *addr == 0 { *previous + 1 } else { *addr };
+        Some(if draft.blocks().contains(previous) { *previous } else { 0 })
+    };
+    stated.iter().scan(before_start, guess).collect()
+}
+
+/// Whether a hole that was guessed wrongly could hide a later header. Replaying an older log would undo later changes.
+fn may_hide_newer(draft: &Draft<'_>, journal: &Journal, stated: &[u64], head: &LogHeader) -> Result<bool> {
+    let mut is_in_doubt = false;
+    for at in (1..journal.blocks).map(|step| (head.block.get() + step) % journal.blocks) {
+        let is_guessed = stated[at as usize] == 0;
+        if LogHeader::read(&draft.read(journal.address(at))?, at).is_ok() {
+            // A header records its position, so finding one confirms a guess.
+            return Ok(is_in_doubt && !is_guessed);
+        }
+        is_in_doubt |= is_guessed;
+    }
+    Ok(is_in_doubt)
 }
 
 /// The draft's own error, which it has wrapped as a device.

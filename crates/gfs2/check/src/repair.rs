@@ -84,6 +84,8 @@ fn recover(draft: &Draft<'_>, report: &Report<'_>, system: &System) -> Result<Ha
     for jid in system.journal_ids() {
         if let Some(inode) = system.read(draft, Role::Journal(jid))? {
             endings.insert(inode.inum(), journal::recover(draft, report, jid, &inode)?);
+        } else if let Some(inode) = system.read_holed_journal(draft, jid)? {
+            journal::salvage(draft, report, jid, &inode)?;
         }
     }
     Ok(endings)

@@ -21,6 +21,8 @@ pub(crate) struct System {
     journals: u32,
     /// The size of the journals, if any has told it.
     journal_bytes: Option<u64>,
+    /// The journals that get no role because their block maps have holes, by ID. They may still hold changes.
+    holed_journals: BTreeMap<u32, Inum>,
 }
 
 impl System {
@@ -35,6 +37,10 @@ impl System {
 
     pub fn read(&self, draft: &Draft<'_>, role: Role) -> Result<Option<Inode>> {
         self.get(role).map_or(Ok(None), |inum| Inode::named(draft, inum))
+    }
+
+    pub fn read_holed_journal(&self, draft: &Draft<'_>, jid: u32) -> Result<Option<Inode>> {
+        self.holed_journals.get(&jid).map_or(Ok(None), |inum| Inode::named(draft, *inum))
     }
 
     /// The size of the file system according to its `statfs` file, if that has been found.

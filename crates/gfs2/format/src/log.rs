@@ -89,6 +89,17 @@ impl LogHeader {
     /// # Errors
     /// `Malformed` if the block is not a log header, records another position, or fails a checksum.
     pub fn read(block: &[u8], at: u32) -> Result<Self, Malformed> {
+        let header = Self::read_without_crc(block, at)?;
+        let crc = crc_of_version_2(block);
+        ensure(header.crc == 0 || header.crc == crc, "log header", "lh_crc", header.crc, crc)?;
+        Ok(header)
+    }
+
+    /// Like [`Self::read`], but verifies only the fields of version 1: the sequence number, flags, tail and position.
+    ///
+    /// # Errors
+    /// `Malformed` if the block is not a log header, records another position, or fails the hash.
+    pub fn read_without_crc(block: &[u8], at: u32) -> Result<Self, Malformed> {
         const PLACE: &str = "log header";
         BlockKind::LogHeader.check(block)?;
         let (header, _) = Self::read_from_prefix(block)
@@ -96,8 +107,6 @@ impl LogHeader {
         ensure(header.block == at, PLACE, "lh_blkno", header.block, at)?;
         let hash = header.hash_of_version_1();
         ensure(header.hash == hash, PLACE, "lh_hash", header.hash, hash)?;
-        let crc = crc_of_version_2(block);
-        ensure(header.crc == 0 || header.crc == crc, PLACE, "lh_crc", header.crc, crc)?;
         Ok(header)
     }
 

@@ -20,7 +20,12 @@ const JOURNALS_MAX: u32 = 1024;
 
 impl System {
     pub fn locate(draft: &Draft<'_>, report: &Report<'_>, superblock: &Superblock) -> Result<Self> {
-        let system = Self { inodes: BTreeMap::new(), journals: 1, journal_bytes: None };
+        let system = Self {
+            inodes: BTreeMap::new(),
+            journals: 1,
+            journal_bytes: None,
+            holed_journals: BTreeMap::new(),
+        };
         let mut locator = Locator { draft, report, system, shown: None };
         locator.find_top(Role::Master, superblock.master_dir)?;
         let mut names = locator.names(Role::Master)?;
@@ -109,7 +114,17 @@ impl Locator<'_> {
             || inode.has_flag(Flags::SYSTEM)
             || Role::DIRECTORIES.contains(&role)
             || Role::shown_by(self.draft, &inode)? == Some(shown_as(role));
-        if is_credible { self.take(role, &inode) } else { Ok(()) }
+        if !is_credible {
+            return Ok(());
+        }
+        self.take(role, &inode)?;
+        if let Role::Journal(jid) = role
+            && self.system.role_of(inode.addr()).is_none()
+            && JOURNAL_BYTES.contains(&inode.dinode().size.get())
+        {
+            self.system.holed_journals.insert(jid, inode.inum());
+        }
+        Ok(())
     }
 
     fn take_shown(&mut self, role: Role) -> Result {

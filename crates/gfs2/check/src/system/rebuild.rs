@@ -151,6 +151,7 @@ impl Rebuilder<'_> {
         let loss = match role {
             Role::Quota => ". Set the limits again, and run `lockstep gfs2 quota check --repair`",
             Role::QuotaChange(_) => ". If quotas are in use, run `lockstep gfs2 quota check --repair`",
+            Role::Journal(_) => ". Changes that were only in it are lost, unless it was replayed above",
             _ => "",
         };
         self.report.damage(format_args!("{role}: it is missing or damaged; making a new one{loss}"));
