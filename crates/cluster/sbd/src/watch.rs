@@ -16,10 +16,11 @@ use os::clock::boottime;
 use parking_lot::{Mutex, MutexGuard};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1};
 use tracing::level_filters::LevelFilter;
+use uuid::Uuid;
 
 use crate::background::{self, Foreground, Outcome};
 use crate::disk::DiskError;
-use crate::format::{Timeouts, seconds};
+use crate::format::{Header, Timeouts, seconds};
 use crate::machine::{self, Reset};
 use crate::obstacle::Obstacle;
 use crate::protocol::{self, Request, Status};
@@ -44,6 +45,8 @@ struct State {
     resets_after: Option<Duration>,
     /// Why each device has failed since it was last read.
     failures: Vec<Option<DiskError>>,
+    /// The UUIDs of each device's first and latest header. Headers of version 2.0 have none.
+    uuids: Vec<Option<[Uuid; 2]>>,
     is_exit_logged: bool,
 }
 
@@ -101,6 +104,7 @@ fn watch(settings: &Settings, foreground: &mut Option<Foreground>) -> Result<Exi
         timeouts: DeviceTimeouts::new(count, timeouts),
         resets_after: None,
         failures: (0..count).map(|_| None).collect(),
+        uuids: vec![None; count],
         is_exit_logged: false,
     };
     let watcher = Arc::new(Watcher { settings: settings.clone(), state: Mutex::new(state) });
@@ -200,6 +204,14 @@ impl Watcher {
         state.timeouts.note_applied(timeouts);
         state.resets_after = watchdog.map(|own| own.timeout().max(timeout));
         state.resets_after
+    }
+
+    fn note_header(&self, device: usize, header: &Header) {
+        let mut state = self.state();
+        state.timeouts.note_header(device, header.timeouts);
+        if header.minor_version > 0 {
+            state.uuids[device].get_or_insert([header.uuid; 2])[1] = header.uuid;
+        }
     }
 
     /// Takes up the timeouts of changed headers. That feeds the watchdog, so the node must be healthy.
@@ -340,6 +352,7 @@ impl Watcher {
         };
         problems.extend(gap.map(|why| ("watchdog".to_owned(), why)));
         let slot_name = has_devices.then(|| self.settings.node.clone());
-        Status { resets_after: timeout.filter(|_| !has_devices), slot_name, problems }
+        let disks = state.uuids.iter().flatten().flatten().map(Uuid::to_string).collect();
+        Status { resets_after: timeout.filter(|_| !has_devices), slot_name, disks, problems }
     }
 }

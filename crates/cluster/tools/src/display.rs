@@ -31,7 +31,9 @@ pub use xml::status_xml;
 
 /// Prints the output of `crm status`.
 pub fn print_status() -> Result<(), LoadError> {
-    print(&status_text(&Snapshot::load_with_history()?, &Options::full()));
+    let snapshot = Snapshot::load_with_history()?;
+    print(&status_text(&snapshot, &Options::full()));
+    snapshot.warn_of_detached(None);
     Ok(())
 }
 

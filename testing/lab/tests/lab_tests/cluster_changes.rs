@@ -366,6 +366,10 @@ fn a_node_that_has_left_resources_running_is_removed_only_once_it_is_off() {
     refuses(&lab, "a", "c has left while unmanaged resources kept running there: db.");
     let output = lab.expect_status("a", "crm -w node standby c", 1);
     assert!(output.contains("db may be active on c, which has left"), "{output}");
+    lab.inside("b", "lockstep status | grep 'db.*left running on c'");
+    for command in ["crm status", "crm resource status db", "crm_resource --locate -r db"] {
+        lab.inside("b", &format!("{command} 2>&1 | grep 'db may still be active on c'"));
+    }
     lab.inside("c", "rm /run/db");
     lab.inside("a", "lockstep cluster confirm-off c");
     lab.wait_until(TIMEOUT, "a", RELOAD);

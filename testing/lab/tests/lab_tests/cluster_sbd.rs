@@ -430,6 +430,23 @@ fn disk_a_message_that_no_sbd_reads_is_no_fencing() {
 }
 
 #[test]
+fn disk_a_message_on_another_disk_is_no_fencing() {
+    if !can_run("disk_a_message_on_another_disk_is_no_fencing") {
+        return;
+    }
+    let lab = prepare("sbd-apart", 3, "SBD_DEVICE=/dev/sbd");
+    let _disks = [&["a", "c"][..], &["b"]].map(|servers| SharedDisk::attach(&lab, servers, "/dev/sbd"));
+    for server in ["a", "b"] {
+        lab.inside(server, "sbd -d /dev/sbd -1 4 -2 0 -4 9 create && sbd -d /dev/sbd allocate b");
+    }
+    NODES.iter().for_each(|(server, _)| start(&lab, server));
+    configure(&lab, "primitive pill stonith:external/sbd");
+    await_condition(&lab, "a", "cluster-sbd-unwatched", "names other disks there than on a");
+    let refusal = lab.expect_status("a", "stonith_admin --reboot b || exit 1", 1);
+    assert!(refusal.contains("pill cannot fence b"), "{refusal}");
+}
+
+#[test]
 fn diskless_a_reload_that_would_leave_a_pair_is_refused() {
     if !can_run("diskless_a_reload_that_would_leave_a_pair_is_refused") {
         return;

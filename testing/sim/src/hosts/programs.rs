@@ -86,7 +86,12 @@ impl Programs for SimulatedHost {
         self.rack.machine(self.at, |machine| {
             let now = machine.boottime();
             machine.sbd.as_mut()?.handle(request, now);
-            Some(Status { resets_after: self.rack.watchdog_timeout, slot_name: None, problems: Vec::new() })
+            Some(Status {
+                resets_after: self.rack.watchdog_timeout,
+                slot_name: None,
+                disks: Default::default(),
+                problems: Vec::new(),
+            })
         })
     }
 

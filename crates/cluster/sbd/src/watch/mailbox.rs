@@ -80,7 +80,7 @@ impl<'a> Reader<'a> {
         if header.timeouts.watchdog_s == 0 {
             return Err(DiskError::NoWatchdogTimeout);
         }
-        self.watcher.state().timeouts.note_header(self.device, header.timeouts);
+        self.watcher.note_header(self.device, &header);
         let slot = self.take_slot(&disk, &header)?;
         self.slot = Some(slot.clone());
         loop {

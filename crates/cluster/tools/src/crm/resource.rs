@@ -257,6 +257,7 @@ fn print_locations(snapshot: &Snapshot, ids: &[String]) -> CommandResult {
             display::print(&format!("resource {id} is NOT running\n"));
         }
         nodes.iter().for_each(|node| display::print(&format!("resource {id} is running on: {node}\n")));
+        snapshot.warn_of_detached(Some(&id));
     }
     Ok(())
 }

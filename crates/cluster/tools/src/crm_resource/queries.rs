@@ -49,6 +49,7 @@ pub fn locate(context: &Context<'_>, output: &mut Output) -> Result<(), Failure>
     if list.children.is_empty() && !context.line.quiet {
         eprintln!("resource {id} is NOT running");
     }
+    context.snapshot.warn_of_detached(Some(id));
     output.element(list);
     Ok(())
 }

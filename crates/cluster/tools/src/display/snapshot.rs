@@ -233,6 +233,21 @@ impl Snapshot {
         all.filter(|resource| resource.id == id || resource.name == id).collect()
     }
 
+    /// Warns on standard error of each primitive that an absent node has left running, or only of those of the resource
+    /// `id`. Pacemaker's formats, which programs parse, can only show it as stopped.
+    pub fn warn_of_detached(&self, id: Option<&str>) {
+        let is_meant = |own: &&String| {
+            id.is_none_or(|id| {
+                self.configuration().primitives_of(id).iter().any(|primitive| primitive.id == **own)
+            })
+        };
+        for (node, running) in self.daemon.iter().flat_map(|daemon| &daemon.detached) {
+            for own in running.iter().filter(is_meant) {
+                eprintln!("WARNING: {own} may still be active on {node}, which has left without stopping it");
+            }
+        }
+    }
+
     /// What the cluster's own scheduler is given.
     pub fn scheduler_input(&self) -> (Configuration, Status) {
         match &self.daemon {

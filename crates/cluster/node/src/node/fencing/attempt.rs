@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_api::fencing::{Action, Event, EventState, FenceRequest};
-use cluster_format::Member;
+use cluster_format::{Member, NodeId};
 
 use super::operation::{Means, Members, Operation, Step, StepResult};
 use super::peers::{PeerReply, PeerRequest, PendingReply};
@@ -94,11 +94,11 @@ impl<'a> Attempts<'a> {
         result.map(drop)
     }
 
-    /// Why a step's SBD message would not reach the victim, if that is known.
-    fn why_unread(&self, step: &Step) -> Option<String> {
+    /// Why a step's SBD message from `sender` would not reach the victim, if that is known.
+    fn why_unread(&self, step: &Step, sender: NodeId) -> Option<String> {
         match &step.means {
             Means::Device(id) if step.action != Action::On => {
-                self.fencer.node.state().unread_devices(self.victim.node).remove(id)
+                self.fencer.node.state().unread_devices(self.victim.node, sender).remove(id)
             }
             _ => None,
         }
@@ -115,11 +115,12 @@ impl Members for Attempts<'_> {
 
     fn execute(&self, name: &str, step: &Step) -> StepResult {
         let node = &self.fencer.node;
-        if let Some(why) = self.why_unread(step) {
+        let executor = node.members().into_iter().find(|member| node.state().name_of(member.node) == name);
+        let sender = executor.map_or(node.id, |member| member.node);
+        if let Some(why) = self.why_unread(step, sender) {
             return StepResult::Failed(why);
         }
-        let result = match node.members().into_iter().find(|member| node.state().name_of(member.node) == name)
-        {
+        let result = match executor {
             Some(member) if member.node == node.id => self.fencer.execute_here(step),
             Some(member) => match node.receive(node.send(member, PeerRequest::Execute(step.clone()))) {
                 Some(PeerReply::Executed(result)) => result,
@@ -128,7 +129,7 @@ impl Members for Attempts<'_> {
             None => StepResult::Declined,
         };
         // A member that has just joined may have learned of the victim's slot only meanwhile.
-        self.why_unread(step).map_or(result, StepResult::Failed)
+        self.why_unread(step, sender).map_or(result, StepResult::Failed)
     }
 
     fn await_reset(&self, device: &WatchdogDevice) -> Result<String, FencingError> {

@@ -16,6 +16,7 @@ use observe::{Subject, condition};
 
 use super::Fencer;
 use super::peers::{PeerReply, PeerRequest};
+use super::slots::SbdSlot;
 use crate::clock::now;
 use crate::membership::is_lease_valid;
 use crate::node::{AbsenceState, Node, State};
@@ -56,7 +57,7 @@ impl Node {
             }
             // A watcher that stops answering has left its watchdog armed, so its slot still counts.
             let slot = state.fencing.slots.entry(me.node).or_default();
-            status.iter().for_each(|status| slot.clone_from(&status.slot_name));
+            status.iter().for_each(|status| *slot = SbdSlot::of(status));
             (state.fencing.promises, state.fencing.sbd) = (promises, status);
             drop(state);
             threads::sleep(self.heartbeat_interval().min(INTERVAL_MAX));

@@ -4,16 +4,36 @@
 //! *Invariant:* a device does not fence a node that is known not to read its messages. The coordinator passes each
 //! member's slot on to all members before it issues a task.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_format::NodeId;
+use cluster_sbd::protocol::Status;
 use observe::{Subject, condition};
+use serde::{Deserialize, Serialize};
 
 use crate::node::{Node, State};
 
-/// By node, the name of the slot that its latest incarnation reads, or `None` if it reads none. Nodes that have not been
+/// By node, the slot that its latest incarnation reads, or `None` if it reads none. Nodes that have not been
 /// seen, run on Corosync, or run release 0.3.0 or earlier have no entry.
-pub type SbdSlots = BTreeMap<NodeId, Option<String>>;
+pub type SbdSlots = BTreeMap<NodeId, Option<SbdSlot>>;
+
+#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct SbdSlot {
+    name: String,
+    /// The UUIDs of the disks on which it is read, as far as they are known.
+    disks: BTreeSet<String>,
+}
+
+impl SbdSlot {
+    pub(super) fn of(status: &Status) -> Option<Self> {
+        Some(Self { name: status.slot_name.clone()?, disks: status.disks.clone() })
+    }
+
+    /// Whether the two nodes are known to have no disk in common, whatever their devices are called.
+    fn is_apart_from(&self, other: &Self) -> bool {
+        !self.disks.is_empty() && !other.disks.is_empty() && self.disks.is_disjoint(&other.disks)
+    }
+}
 
 impl Node {
     /// This node's slot, and those that it remembers of absent nodes.
@@ -33,14 +53,21 @@ impl Node {
 }
 
 impl State {
-    /// Each device whose messages a node is known not to read, with the reason.
-    pub(super) fn unread_devices(&self, node: NodeId) -> BTreeMap<String, String> {
+    /// Each device whose messages from `sender` a node is known not to read, with the reason.
+    pub(super) fn unread_devices(&self, node: NodeId, sender: NodeId) -> BTreeMap<String, String> {
         let Some(slot) = self.fencing.slots.get(&node) else { return BTreeMap::new() };
         let name = self.name_of(node);
+        let senders = self.fencing.slots.get(&sender).and_then(Option::as_ref);
         let unread = self.fencing.devices.sbd_ports(&name).filter_map(|(id, port)| {
             let why = match slot {
-                Some(slot) if slot.eq_ignore_ascii_case(port) => return None,
-                Some(slot) => format!("it writes to the slot `{port}`, but sbd reads `{slot}`; see `sbd -n`"),
+                Some(slot) if senders.is_some_and(|senders| senders.is_apart_from(slot)) => format!(
+                    "SBD_DEVICE names other disks there than on {}; compare the UUIDs of `sbd dump`",
+                    self.name_of(sender)
+                ),
+                Some(slot) if slot.name.eq_ignore_ascii_case(port) => return None,
+                Some(slot) => {
+                    format!("it writes to the slot `{port}`, but sbd reads `{}`; see `sbd -n`", slot.name)
+                }
                 None => "no sbd with SBD_DEVICE reads its messages there".to_owned(),
             };
             Some((id.to_owned(), format!("{id} cannot fence {name}: {why}")))
@@ -52,7 +79,7 @@ impl State {
     pub(in crate::node) fn check_slots(&self, subject: &mut Subject) {
         for (id, name) in self.names() {
             if self.absences.incarnation(id).is_none_or(|absent| self.absences.may_be_active(absent)) {
-                for why in self.unread_devices(id).into_values() {
+                for why in self.unread_devices(id, self.id()).into_values() {
                     subject.raise_for(&condition::CLUSTER_SBD_UNWATCHED, name, why);
                 }
             }

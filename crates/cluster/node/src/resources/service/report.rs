@@ -1,6 +1,6 @@
 //! Resources as `lockstep status` shows them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +30,8 @@ pub struct PolledStatus {
     /// The latest report of each node, also of one that has gone since.
     last_seen: BTreeMap<String, Report>,
     obstacles: BTreeMap<String, String>,
+    /// By absent node, the primitives that it has left running.
+    detached: BTreeMap<String, BTreeSet<String>>,
     /// By primitive: how many polls in a row have found it below its target role.
     misses: BTreeMap<String, u32>,
 }
@@ -57,9 +59,9 @@ impl PolledStatus {
         }
     }
 
-    fn update(&mut self, Status { mut reports, obstacles, .. }: Status) {
+    fn update(&mut self, Status { mut reports, obstacles, detached, .. }: Status) {
         self.own = reports.remove(&self.own_name).unwrap_or_default();
-        (self.others, self.obstacles) = (reports, obstacles);
+        (self.others, self.obstacles, self.detached) = (reports, obstacles, detached);
     }
 
     /// The level to show for an instance. If this node has since reached a level that only one node may have, the polled
@@ -163,6 +165,8 @@ impl State {
             places.extend((!nodes.is_empty()).then(|| format!("{word} on {}", nodes.join(" "))));
             subject.set(word, nodes.join(" "));
         }
+        let detached = self.polled.detached.iter().filter(|(_, ids)| ids.contains(id));
+        places.extend(detached.map(|(node, _)| format!("left running on {node}")));
         if !places.is_empty() {
             subject.state = places.join(", ");
         }
