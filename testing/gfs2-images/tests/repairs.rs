@@ -267,6 +267,42 @@ fn a_lost_directory_leaves_its_files_in_lost_and_found() {
 }
 
 #[test]
+fn files_without_a_directory_and_a_bitmap_are_found() {
+    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let reader = Reader::new(&PLAIN.disk).unwrap();
+    let lost = reader.path("early/level0").unwrap().addr;
+    zero(&disk, lost..lost + 1);
+    for group in reader.resource_groups(&reader.system_file("rindex").unwrap()).unwrap() {
+        zero(&disk, group.addr.get()..group.data0.get());
+    }
+    assert_eq!(all.survivors_in(&repair(&disk, "")).intact, all.survivors_in(&all).intact - 2);
+}
+
+#[test]
+fn a_bad_log_descriptor_costs_no_other_transaction() {
+    let disk = PLAIN.disk.copy();
+    let fs = FileSystem::open(Box::new(disk.clone()), &Options::default()).unwrap();
+    for name in ["first", "second", "last"] {
+        let new = NewInode { mode: FileType::Regular as u32 | 0o644, ..NewInode::default() };
+        fs.request().create(fs.root().unwrap(), name.as_bytes(), &new).unwrap();
+        fs.journal().sync().unwrap();
+    }
+    let crashed = disk.copy();
+    let reader = Reader::new(&crashed).unwrap();
+    assert!(reader.path("second").is_err(), "the name is only in the journal");
+    let log = reader.content_blocks(&reader.system_file("jindex/journal0").unwrap()).unwrap();
+    let sequence = |(at, addr): &(u64, u64)| {
+        LogHeader::read(&block(&crashed, *addr), *at as u32).ok().map(|header| header.sequence.get())
+    };
+    let head = (0..log.len()).max_by_key(|at| sequence(&log[*at])).unwrap();
+    let is_descriptor = |addr: &u64| BlockKind::of(&block(&crashed, *addr)) == Some(BlockKind::LogDescriptor);
+    let last = log[..head].iter().map(|(_, addr)| *addr).rfind(is_descriptor).unwrap();
+    zero(&crashed, last..last + 1);
+    repair(&crashed, "");
+    assert!(reader.path("first").is_ok() && reader.path("second").is_ok());
+}
+
+#[test]
 fn a_cycle_of_directories_gets_a_path_again() {
     let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
     let reader = Reader::new(&PLAIN.disk).unwrap();

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use gfs2_format::dinode::{Dinode, Flags};
 use gfs2_format::resource_group::BlockState;
 
+use crate::bitmaps::Bitmap;
+use crate::block_map::pointers;
 use crate::census::Census;
 use crate::directory::{self, leaf_owner};
 use crate::draft::Draft;
@@ -74,6 +77,41 @@ pub(crate) fn adopt_named(
         }
     }
     Ok(has_adopted)
+}
+
+/// Adopts the inodes without a name in resource groups whose bitmaps are damaged. Returns whether there were any.
+///
+/// A deleted file, or one of an earlier file system, can pass for such an inode. It is left out if its blocks have an owner.
+pub(crate) fn adopt_unmarked(draft: &Draft<'_>, report: &Report<'_>, space: &mut Space) -> Result<bool> {
+    let mut has_adopted = false;
+    for group in Vec::from_iter(space.claims().map(|(group, _)| *group)) {
+        if !Bitmap::read(draft, &group)?.is_damaged() {
+            continue;
+        }
+        for addr in group.data0.get()..group.end() {
+            report.progress("Searching for lost inodes", addr, space.blocks().end)?;
+            if space.is_claimed(addr) || space.marked(addr) == Some(BlockState::Dinode) {
+                continue;
+            }
+            let block = draft.read(addr)?;
+            let is_linked =
+                Dinode::check(&block, addr, draft.geometry()).is_ok_and(|dinode| dinode.nlink != 0);
+            let inode = is_linked.then(|| Inode::recognize(block, addr, draft.geometry())).flatten();
+            if let Some(mut inode) =
+                inode.filter(|inode| !inode.has_flag(Flags::SYSTEM) && !has_lost_blocks(space, inode))
+            {
+                adopt(draft, report, space, &mut inode)?;
+                has_adopted = true;
+            }
+        }
+    }
+    Ok(has_adopted)
+}
+
+/// Whether another inode has a block to which this one's dinode points.
+fn has_lost_blocks(space: &Space, inode: &Inode) -> bool {
+    !inode.dinode().is_stuffed()
+        && pointers(inode.body()).iter().any(|pointer| space.is_claimed(pointer.get()))
 }
 
 /// Adopts those of the `misplaced` inodes whose blocks no other inode has. Returns whether there were any.

@@ -1,5 +1,7 @@
 //! Replays the dirty journals, and clears those that are damaged.
 
+use std::cell::OnceCell;
+
 use gfs2_format::log::{LogHeader, UNMOUNT, USERSPACE};
 use gfs2_fs::{Extent, Journal, JournalError};
 
@@ -99,15 +101,23 @@ pub(crate) fn recover(draft: &Draft<'_>, report: &Report<'_>, jid: u32, inode: &
 fn replay(draft: &Draft<'_>, report: &Report<'_>, journal: &Journal, head: &LogHeader) -> Result<bool> {
     let jid = journal.jid;
     report.found(FindingKind::DirtyJournal, format_args!("journal{jid}: it is dirty; replaying it"));
-    match journal.replay(&draft.in_stage(Stage::Replay), head) {
-        Ok(_) => Ok(true),
-        Err(JournalError::Corrupt { damage, .. }) => {
-            report
-                .damage(format_args!("journal{jid}: {damage}; clearing it, so the latest changes are lost"));
-            Ok(false)
+    let first_damage = OnceCell::new();
+    let skip = |error: JournalError| match error {
+        JournalError::Corrupt { damage, .. } => {
+            first_damage.get_or_init(|| damage);
+            Ok(())
         }
-        Err(JournalError::Disk { source, .. }) => Err(cause(source)),
-    }
+        error => Err(error),
+    };
+    let (damage, lost) = match journal.replay_despite(&draft.in_stage(Stage::Replay), head, &skip) {
+        Ok(_) => (first_damage.into_inner(), "the changes in its damaged blocks are lost"),
+        Err(JournalError::Corrupt { damage, .. }) => (Some(damage), "all its changes are lost"),
+        Err(JournalError::Disk { source, .. }) => return Err(cause(source)),
+    };
+    damage
+        .iter()
+        .for_each(|damage| report.damage(format_args!("journal{jid}: {damage}; clearing it, so {lost}")));
+    Ok(damage.is_none())
 }
 
 /// Replays a journal whose block map has holes, and which is therefore replaced afterwards.
@@ -120,14 +130,12 @@ pub(crate) fn salvage(draft: &Draft<'_>, report: &Report<'_>, jid: u32, inode: &
     if head.flags.get() & UNMOUNT != 0 || may_hide_newer(draft, &journal, &stated, &head)? {
         return Ok(());
     }
-    if replay(draft, report, &journal, &head)? {
-        // The log is its own: it has led here. The block after it may be another file's, so the head is rewritten.
-        let at = head.block.get();
-        let (sequence, addr) = (head.sequence.get() + 1, journal.address(at));
-        let clean = LogHeader::new(jid, sequence, UNMOUNT | USERSPACE, 0, at, addr, inode.addr());
-        draft.write(Stage::Recovered, addr, &clean.into_block(draft.block_bytes()))?;
-    }
-    Ok(())
+    replay(draft, report, &journal, &head)?;
+    // Only the head is known to be the journal's own block, so that becomes the unmount header.
+    let at = head.block.get();
+    let (sequence, addr) = (head.sequence.get() + 1, journal.address(at));
+    let clean = LogHeader::new(jid, sequence, UNMOUNT | USERSPACE, 0, at, addr, inode.addr());
+    draft.write(Stage::Recovered, addr, &clean.into_block(draft.block_bytes()))
 }
 
 /// Guesses the blocks of holes from their neighbours, because journals are nearly contiguous. A hole stays if its guess is

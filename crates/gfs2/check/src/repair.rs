@@ -71,8 +71,16 @@ pub fn check<'a>(device: &'a dyn Device, observer: &dyn Observer, now: Timestamp
     let index = read_index(&draft, &system)?;
     let space =
         bitmaps::read(&draft, &groups::locate(&draft, report, &index, system.total_blocks(&draft)?)?)?;
-    let mut repair =
-        Repair { draft: &draft, report, space, system, copier: Copier::new(), misplaced: Vec::new(), now };
+    let mut repair = Repair {
+        draft: &draft,
+        report,
+        space,
+        system,
+        copier: Copier::new(),
+        misplaced: Vec::new(),
+        has_searched_groups: false,
+        now,
+    };
     repair.run_rounds(superblock.has_trusted_attributes())?;
     let next_log_blocks = repair.finish(&endings, superblock)?;
     Ok(Plan::new(draft, report, next_log_blocks))
@@ -111,6 +119,7 @@ struct Repair<'a> {
     copier: Copier,
     /// Only the first census finds these, because it takes their marks away.
     misplaced: Vec<u64>,
+    has_searched_groups: bool,
     now: Timestamp,
 }
 
@@ -138,6 +147,13 @@ impl Repair<'_> {
         let strays = Strays::find(draft, report, &self.space, census)?;
         let may_hide_inodes = !census.ledger.is_balanced() || !census.damaged.is_empty();
         if may_hide_inodes && discovery::adopt_named(draft, report, &mut self.space, census, &strays)? {
+            return Ok(true);
+        }
+        // A later search would find the inodes that repairs have freed.
+        if !std::mem::replace(&mut self.has_searched_groups, true)
+            && may_hide_inodes
+            && discovery::adopt_unmarked(draft, report, &mut self.space)?
+        {
             return Ok(true);
         }
         if !census.damaged.is_empty() || !census.shared.is_empty() {

@@ -44,6 +44,9 @@ pub struct ReplayStats {
     pub revokes: usize,
 }
 
+/// Decides whether a replay goes on after damage to the log.
+type OnDamage<'a> = &'a dyn Fn(JournalError) -> Result<(), JournalError>;
+
 impl Journal {
     pub fn new(
         jid: u32,
@@ -145,10 +148,14 @@ impl Journal {
 
     /// Calls `visit` for each log descriptor between the journal's tail and the log header `last`. It passes
     /// the descriptor's journal block number, its bytes, its kind, its length in blocks and its entry count.
+    ///
+    /// A block that `on_damage` tolerates is skipped. That leads to the next descriptor, because no logged block can
+    /// look like one.
     fn walk(
         &self,
         device: &dyn Device,
         last: &LogHeader,
+        on_damage: OnDamage<'_>,
         mut visit: impl FnMut(u32, &[u8], DescriptorKind, u32, u32) -> Result<(), JournalError>,
     ) -> Result<(), JournalError> {
         let (mut at, end) = (last.tail.get(), last.block.get());
@@ -158,32 +165,60 @@ impl Journal {
         }
         while at != end {
             let block = self.read(device, at, 1)?;
-            if BlockKind::of(&block) == Some(BlockKind::LogHeader) {
-                LogHeader::read(&block, at).map_err(self.corrupt_at(at))?;
-                at = self.next(at, 1);
-                continue;
-            }
-            let (descriptor, kind) = LogDescriptor::read(&block, self.blocks).map_err(self.corrupt_at(at))?;
-            let (length, count) = (descriptor.length.get(), descriptor.count.get());
-            if length > self.distance(at, end) {
-                let why =
-                    Malformed::new("log descriptor", "ld_length", length, "an end before the last header");
-                return Err(self.corrupt_at(at)(why));
-            }
-            if let Some(kind) = kind {
-                visit(at, &block, kind, length, count)?;
-            }
+            let length = match self.descriptor_in(&block, at, end) {
+                Ok(Some((descriptor, kind))) => {
+                    let (length, count) = (descriptor.length.get(), descriptor.count.get());
+                    kind.map_or(Ok(()), |kind| visit(at, &block, kind, length, count))?;
+                    length
+                }
+                Ok(None) => 1,
+                Err(why) => on_damage(self.corrupt_at(at)(why)).map(|()| 1)?,
+            };
             at = self.next(at, length);
         }
         Ok(())
     }
 
+    /// Parses journal block `at` of a log that ends at `end`. Returns `None` for a log header.
+    fn descriptor_in(
+        &self,
+        block: &[u8],
+        at: u32,
+        end: u32,
+    ) -> Result<Option<(LogDescriptor, Option<DescriptorKind>)>, Malformed> {
+        if BlockKind::of(block) == Some(BlockKind::LogHeader) {
+            return LogHeader::read(block, at).map(|_| None);
+        }
+        let (descriptor, kind) = LogDescriptor::read(block, self.blocks)?;
+        let length = descriptor.length.get();
+        if length > self.distance(at, end) {
+            return Err(Malformed::new(
+                "log descriptor",
+                "ld_length",
+                length,
+                "an end before the last header",
+            ));
+        }
+        Ok(Some((descriptor, kind)))
+    }
+
     /// Writes all committed, unrevoked blocks to their home locations and flushes the device.
     pub fn replay(&self, device: &dyn Device, last: &LogHeader) -> Result<ReplayStats, JournalError> {
+        self.replay_despite(device, last, &Err)
+    }
+
+    /// Like [`Self::replay`], but leaves out each damaged block for which `on_damage` returns `Ok`. It may be called
+    /// twice for a block. Transactions are then no longer atomic, so the file system must be checked.
+    pub fn replay_despite(
+        &self,
+        device: &dyn Device,
+        last: &LogHeader,
+        on_damage: OnDamage<'_>,
+    ) -> Result<ReplayStats, JournalError> {
         let tail = last.tail.get();
         // The distance from the tail of each block's last revoke. Earlier copies of the block are skipped.
         let mut revoked: HashMap<u64, u32> = HashMap::new();
-        self.walk(device, last, |at, block, kind, length, count| {
+        self.walk(device, last, on_damage, |at, block, kind, length, count| {
             if kind == DescriptorKind::Revoke {
                 let rest = self.read(device, self.next(at, 1), length - 1)?;
                 let more = rest.chunks(self.size.bytes()).flat_map(|block| words(&block[HEADER_BYTES..]));
@@ -198,7 +233,7 @@ impl Journal {
         // The journal's node may have grown the file system.
         let device_blocks = device.measure().map_err(|source| self.io_error(source))? >> self.size.shift();
         let mut stats = ReplayStats { revokes: revoked.len(), ..ReplayStats::default() };
-        self.walk(device, last, |at, block, kind, length, count| {
+        self.walk(device, last, on_damage, |at, block, kind, length, count| {
             let words: Vec<u64> = words(&block[DESCRIPTOR_BYTES..]).collect();
             let addresses: Vec<(u64, bool)> = match kind {
                 DescriptorKind::Revoke => return Ok(()),
@@ -218,11 +253,13 @@ impl Journal {
                 }
                 if addr >= device_blocks {
                     let why = Malformed::new("log descriptor", "address", addr, "a block of the device");
-                    return Err(self.corrupt_at(at)(why));
+                    on_damage(self.corrupt_at(at)(why))?;
+                    continue;
                 }
                 if kind == DescriptorKind::Metadata && BlockKind::of(copy).is_none() {
                     let why = Malformed::new("log", "block", "data", "metadata");
-                    return Err(self.corrupt_at(at)(why));
+                    on_damage(self.corrupt_at(at)(why))?;
+                    continue;
                 }
                 let mut copy = copy.to_vec();
                 if is_escaped {
