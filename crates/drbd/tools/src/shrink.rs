@@ -1,4 +1,4 @@
-//! Keeps `resize --size` from cutting off the end of a file system.
+//! Keeps `resize --size`, and a changed `size` in the configuration, from cutting off the end of a file system.
 
 use std::path::Path;
 
@@ -14,15 +14,19 @@ use crate::session::{Session, SessionError};
 /// # Errors
 /// If the daemon does not reply.
 pub fn check(session: &mut Session, command: &Command) -> Result<Option<Refusal>, SessionError> {
-    let &Command::Resize { minor, params } = command else { return Ok(None) };
-    if params.size_sectors == 0 {
+    let (minor, size_sectors) = match command {
+        Command::Resize { minor, params } => (*minor, params.size_sectors),
+        Command::DiskOptions { minor, options } => (*minor, options.size_sectors),
+        _ => return Ok(None),
+    };
+    if size_sectors == 0 {
         return Ok(None);
     }
     let Some((_, device)) = session.minor(minor)? else { return Ok(None) };
-    if params.size_sectors >= device.size_sectors {
+    if size_sectors >= device.size_sectors {
         return Ok(None);
     }
-    Ok(session.configured_disk(minor)?.and_then(|attached| refusal_for(&attached.disk, params.size_sectors)))
+    Ok(session.configured_disk(minor)?.and_then(|attached| refusal_for(&attached.disk, size_sectors)))
 }
 
 fn refusal_for(disk: &Path, size_sectors: u64) -> Option<Refusal> {

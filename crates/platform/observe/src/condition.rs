@@ -96,8 +96,8 @@ codes! {
     MIRROR_OUT_OF_SYNC: Warning "mirror-out-of-sync"
         "Blocks differ although the nodes are connected, usually found by an online verify."
         "Keep both disks, and find out which one is sound, as \"The copies differ\" in failures-drbd.md \
-         describes. Make that node Primary, then disconnect and connect. The Primary's blocks overwrite the \
-         other's at any reconnection.";
+         describes. Make that node the only Primary, then disconnect and connect. The Primary's blocks \
+         overwrite the other's at any reconnection.";
     MIRROR_DISK_DEGRADED: Warning "mirror-disk-degraded"
         "One of the two disks is detached, failed or out of date. The other one serves all requests."
         "On that node check the disk with `dmesg`, then run `drbdadm adjust {resource}`.";

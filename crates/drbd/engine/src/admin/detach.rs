@@ -41,7 +41,7 @@ impl Detacher<'_> {
         self.check_detach(volume).map_err(refused)?;
         if device.has_differences() && device.state().disk > D::Inconsistent {
             let detail = "a verify has found blocks that differ, and this disk may have the only sound copy; the log \
-                          names them. Make the node with the sound disk Primary, and disconnect and connect it. If \
+                          names them. Make the node with the sound disk the only Primary, and disconnect and connect it. If \
                           this disk is the damaged one, use `detach --force`";
             return Err(Refusal { code: code::NO_UP_TO_DATE_DISK, detail: detail.to_owned() });
         }

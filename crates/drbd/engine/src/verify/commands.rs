@@ -73,7 +73,15 @@ impl VerifyCommands<'_> {
             }
             return self.ctx.reply(ticket, Err(refused(error_code)));
         }
+        let device = &self.devices[volume];
+        let (minor, skipped) = (device.minor(), device.verify.range.skipped_sectors());
+        let warning = (skipped != 0).then(|| {
+            format!(
+                "drbd{minor}: continuing an unfinished verify; the {skipped} sectors before are not compared again. \
+                 To compare everything, verify with --start=0 once it has ended"
+            )
+        });
         self.transitions().apply(volume, State { conn: C::VerifyS, ..os });
-        self.ctx.reply(ticket, Ok(Vec::new()));
+        self.ctx.reply(ticket, Ok(Vec::from_iter(warning)));
     }
 }

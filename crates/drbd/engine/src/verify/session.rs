@@ -43,15 +43,23 @@ pub struct VerifyRange {
     start: u64,
     /// The sector before which the verify stops (`ov_stop_sector`).
     stop: u64,
+    /// The command has named no start.
+    is_continued: bool,
 }
 
 impl VerifyRange {
-    pub const WHOLE_DEVICE: Self = Self { start: 0, stop: u64::MAX };
+    pub const WHOLE_DEVICE: Self = Self { start: 0, stop: u64::MAX, is_continued: false };
 
     /// Applies the arguments of a `verify` command. Without `start`, the last verify is continued.
     pub fn request(&mut self, start: Option<u64>, stop: Option<u64>) {
         self.start = start.unwrap_or(self.start) / BLOCK_SECTORS * BLOCK_SECTORS;
         self.stop = stop.unwrap_or(u64::MAX);
+        self.is_continued = start.is_none();
+    }
+
+    /// The number of sectors that the verify leaves out although its command has named no start.
+    pub fn skipped_sectors(&self) -> u64 {
+        if self.is_continued { self.start } else { 0 }
     }
 
     pub fn start(&self) -> u64 {

@@ -122,6 +122,16 @@ impl<'c> Plan<'c> {
             Verb::Invalidate => each(&|of| Step::Sync(of, "invalidate")),
             Verb::InvalidateRemote => each(&|of| Step::Sync(of, "invalidate-remote")),
             Verb::Verify => each(&|of| Step::Verify(of, self.bounds)),
+            // The size that suits one volume would cut off another.
+            Verb::Resize
+                if volumes.len() > 1 && self.setup.iter().any(|own| own.setting.option.name == "size") =>
+            {
+                let (name, number) = (&resource.name.text, volumes[0].volume.number);
+                eprintln!(
+                    "{name} has several volumes, and --size applies to one. Name it, as in {name}/{number}"
+                );
+                return Err(EXIT_CONFIGURATION);
+            }
             Verb::Resize => each(&|of| Step::Resize(of, self.setup)),
             Verb::CheckResize => each(&|of| Step::CheckResize(of, self.setup)),
             Verb::NewCurrentUuid => each(&|of| Step::NewCurrentUuid(of, self.clear_bitmap)),

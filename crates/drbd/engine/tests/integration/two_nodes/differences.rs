@@ -58,6 +58,19 @@ fn a_resize_waits_until_the_disks_are_equal() {
 }
 
 #[test]
+fn a_verify_says_that_it_continues_an_unfinished_one() {
+    for (start_sector, warnings) in [(None, 1), (Some(256), 0)] {
+        let mut pair = verified();
+        assert_eq!(
+            pair.run_command(0, AdminCommand::Verify { volume: 0, start_sector, stop_sector: None }),
+            0
+        );
+        let said = pair.replies.values().flatten().flatten();
+        assert_eq!(said.filter(|text| text.contains("the 256 sectors before")).count(), warnings);
+    }
+}
+
+#[test]
 fn down_keeps_the_record_of_the_differences() {
     let mut pair = verified();
     assert_eq!(pair.run_command(1, AdminCommand::Disconnect { force: false }), 0);

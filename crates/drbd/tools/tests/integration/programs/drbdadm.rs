@@ -323,6 +323,14 @@ fn a_refusal_that_is_known_in_advance_changes_no_volume() {
 }
 
 #[test]
+fn one_size_is_not_applied_to_several_volumes() {
+    let fixture = with_two_volumes();
+    let (status, _, stderr) = fixture.run(&["-d", "--", "--size=20M", "resize", "r0"]);
+    assert!(status != 0 && stderr.contains("as in r0/0"), "{stderr}");
+    assert_eq!(fixture.run(&["-d", "--", "--size=20M", "resize", "r0/1"]).0, 0);
+}
+
+#[test]
 fn a_later_failure_undoes_or_names_the_changes_to_other_volumes() {
     let fixture = with_two_volumes();
     let promotes_second = |command: &Command| matches!(command, Command::Primary { minor: 1, .. });
