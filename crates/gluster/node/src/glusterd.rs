@@ -7,6 +7,7 @@
 //!
 //! Each job is a type that holds only the jobs that it calls. `jobs` builds them all, from the lowest up.
 
+mod admission;
 mod adoption;
 mod bounded_queue;
 mod brick_access;

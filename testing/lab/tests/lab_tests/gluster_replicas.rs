@@ -119,6 +119,115 @@ fn the_only_current_copy_stays() {
     assert_eq!(lab.inside("a", "cat /bricks/3/d/f"), "new\n");
 }
 
+/// Starts the volume `v` on the bricks /bricks/1 to /bricks/`count` of one server, and writes `old` to some files.
+fn pairs_with_files(test: &str, count: usize) -> TestLab {
+    let lab = servers(test, &["a"]);
+    let bricks: String = (1..=count).map(|number| format!(" a:/bricks/{number}")).collect();
+    gluster(&lab, "a", &format!("volume create v replica 2{bricks} force"));
+    gluster(&lab, "a", "volume start v");
+    write_files(&lab, "old");
+    lab
+}
+
+fn write_files(lab: &TestLab, text: &str) {
+    lab.inside(
+        "a",
+        &format!("mount -t glusterfs a:/v /v && echo {text} | tee /v/f /v/g /v/h /v/i && umount /v"),
+    );
+}
+
+const START_RESET: &str = "volume reset-brick v a:/bricks/2 start";
+const COMMIT_RESET: &str = "volume reset-brick v a:/bricks/2 a:/bricks/2 commit force";
+
+#[test]
+fn foreign_files_join_no_volume() {
+    if !can_run("foreign_files_join_no_volume") {
+        return;
+    }
+    let lab = pairs_with_files("foreign", 2);
+    lab.inside("a", "mkdir /alias && mount --bind /bricks/1 /alias");
+    refuses(&lab, "volume create w a:/alias force", "is the same directory as the brick a:/bricks/1");
+    lab.inside("a", "umount /alias");
+
+    gluster(&lab, "a", "volume create w a:/bricks/w");
+    gluster(&lab, "a", START_RESET);
+    lab.inside("a", "cd /bricks && mv 2 former && mv w 2 && echo precious > 2/f");
+    refuses(&lab, &format!("--accept-data-loss {COMMIT_RESET}"), "holds a brick of another volume");
+    refuses(&lab, "volume add-brick v a:/bricks/former a:/bricks/4 force", "a:/bricks/former is not empty");
+
+    lab.inside("a", "setfattr -x trusted.glusterfs.volume-id /bricks/2");
+    for words in [COMMIT_RESET, "volume start v force"] {
+        refuses(&lab, words, "a:/bricks/2 holds files that are not the volume's");
+    }
+    assert_eq!(lab.inside("a", "cd /bricks/2 && ls -A && cat f && getfattr -m trusted ."), "f\nprecious\n");
+}
+
+#[test]
+fn a_replaced_disk_returns_only_as_the_last_copy() {
+    if !can_run("a_replaced_disk_returns_only_as_the_last_copy") {
+        return;
+    }
+    let lab = pairs_with_files("replaced", 2);
+    gluster(&lab, "a", START_RESET);
+    lab.inside("a", "mv /bricks/2 /bricks/old");
+    gluster(&lab, "a", COMMIT_RESET);
+    await_healed(&lab, "a", 2);
+    write_files(&lab, "new");
+
+    gluster(&lab, "a", START_RESET);
+    lab.inside("a", "cd /bricks && cp -a 2 copy && mv 2 new && mv old 2");
+    let outdated = "a:/bricks/2 is not the directory that last served";
+    refuses(&lab, COMMIT_RESET, outdated);
+    lab.inside("a", &format!("{STOP_GLUSTERD}; {START_GLUSTERD}"));
+    lab.wait_until(
+        TIMEOUT,
+        "a",
+        &format!("grep 'cannot be started: {outdated}' /var/log/glusterfs/glusterd.log"),
+    );
+    lab.inside("a", "cd /bricks && mv 2 old && mv copy 2");
+    gluster(&lab, "a", COMMIT_RESET);
+
+    // Both disks are lost, and the old one is all that is left.
+    kill_brick(&lab, "a", "1");
+    kill_brick(&lab, "a", "2");
+    lab.inside("a", "cd /bricks && rm -r 1 2 && mv old 2");
+    let output = gluster(&lab, "a", &format!("{COMMIT_RESET} 2>&1"));
+    assert!(output.contains("another directory has served as a:/bricks/2"), "{output}");
+    gluster(&lab, "a", "volume reset-brick v a:/bricks/1 a:/bricks/1 commit");
+    await_healed(&lab, "a", 2);
+    assert_eq!(lab.inside("a", "cat /bricks/1/f /bricks/2/f"), "old\nold\n");
+}
+
+#[test]
+fn swapped_bricks_do_not_start() {
+    if !can_run("swapped_bricks_do_not_start") {
+        return;
+    }
+    let lab = pairs_with_files("swapped", 4);
+    let swap = "cd /bricks && mv 1 t && mv 3 1 && mv t 3";
+    gluster(&lab, "a", "volume stop v");
+    lab.inside("a", swap);
+    refuses(
+        &lab,
+        "volume start v",
+        "a:/bricks/1 holds another brick of this volume, last served as a:/bricks/3",
+    );
+
+    // As GlusterFS leaves them.
+    lab.inside("a", "rm -r /var/lib/glusterd/lockstep/served-bricks /bricks/?/.glusterfs/lockstep-brick");
+    for words in ["volume start v", "volume start v force"] {
+        refuses(&lab, words, "Bricks have changed places between two subvolumes");
+    }
+    lab.inside("a", swap);
+    gluster(&lab, "a", "volume start v");
+
+    // A commit leaves a brick stopped whose own disk is still being changed.
+    gluster(&lab, "a", "volume reset-brick v a:/bricks/4 start");
+    gluster(&lab, "a", START_RESET);
+    gluster(&lab, "a", COMMIT_RESET);
+    gluster(&lab, "a", "volume reset-brick v a:/bricks/4 a:/bricks/4 commit force");
+}
+
 /// Provokes a race: runs the `gluster` command `words`, which removes `brick`, and runs the shell command
 /// `write` after that command's first safety check. The brick is stopped with SIGSTOP, so the command blocks
 /// while it waits for the brick to exit. Its SIGTERM is bit 0x4000 of the pending signals, which may include a SIGHUP.

@@ -10,6 +10,7 @@ use gluster_api::rebalance::{RemovalStep, TaskStatus, aggregate};
 use gluster_api::{Brick, BrickSpec, Refusal, Response, Volume, outcome};
 use gluster_engine::pool::{Change, Pool};
 
+use super::admission::Purpose;
 use super::local_server::LocalServer;
 use super::peer_monitor::PeerMonitor;
 use super::peers::{PeerReply, PeerRequest};
@@ -62,9 +63,9 @@ impl BrickChanges {
         let bricks = resolve::bricks(pool, self.local.id, &bricks)?;
         let name = volume.clone();
         let change = Change::AddBricks { volume, replicas, has_arbiter, bricks: bricks.clone(), force };
+        pool.clone().apply(&change)?;
+        self.safety.check_new_bricks(&name, before.id, &bricks, Purpose::Joining)?;
         if replicas.is_some_and(|replicas| replicas > before.geometry.replicas()) {
-            pool.clone().apply(&change)?;
-            self.safety.check_unused(before, &bricks, loss)?;
             self.safety.check_sources(before, loss)?;
         }
         self.proposer.check_readable_by_all(pool, &change)?;

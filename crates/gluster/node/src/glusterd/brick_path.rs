@@ -147,7 +147,7 @@ pub fn require_mark(path: &str, volume_id: Uuid, force: bool) -> anyhow::Result<
     if volume_id_of(path) == Err(Errno::NODATA) {
         anyhow::ensure!(
             force,
-            "its directory has no {VOLUME_ID}. Mount its disk, or use 'gluster volume start VOLUME force' if the disk is new"
+            "its directory has no {VOLUME_ID}. Mount its disk, or use 'gluster volume reset-brick' if the disk is new"
         );
         set_volume_id(path, Some(volume_id))?;
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use gluster_api::{Brick, Implementation, Refusal, Volume, VolumeState};
 use gluster_conf::findings::{self, Component};
 
+use super::admission::{self, ServiceRecord};
 use super::brick_access::pending_heals;
 use super::local_server::LocalServer;
 use super::multiplexing::{self, Multiplexer};
@@ -27,7 +28,7 @@ fn is_subject(volume: &Volume) -> bool {
     volume.state == VolumeState::Started && volume.wants_server_quorum() && !volume.is_held(Component::Bricks)
 }
 
-/// Every brick start passes through this type, which applies holds, server quorum and multiplexing.
+/// Every brick start passes through this type, which applies admission, holds, server quorum and multiplexing.
 pub struct BrickSupervisor {
     local: Arc<LocalServer>,
     processes: Arc<Processes>,
@@ -70,6 +71,9 @@ impl BrickSupervisor {
         expected_mounts::require_disk(&*self.local.host, &brick.host, &brick.path)
             .map_err(io::Error::other)?;
         brick_path::require_mark(&brick.path, volume.id, false).map_err(io::Error::other)?;
+        admission::check_start(&self.local, volume, brick).map_err(io::Error::other)?;
+        let record = ServiceRecord::new(&self.local, volume.id, brick);
+        record.forget_predecessor()?;
         let pool = self.local.pool();
         let is_shared = implementation == Implementation::Lockstep && multiplexing::is_on(&pool);
         let running =
@@ -78,6 +82,7 @@ impl BrickSupervisor {
                 None => self.processes.start_brick(&volume.name, brick, implementation, port, is_shared)?,
             };
         tracing::info!("brick {brick}: process {}, port {}", running.pid, running.port);
+        record.update();
         self.store.write_brick(volume, brick, running.port)
     }
 
@@ -118,6 +123,7 @@ impl BrickSupervisor {
         let brick = self.local.brick(volume, path)?;
         // A brick that an earlier release has put below an empty mount point would not start again.
         expected_mounts::require_disk(&*self.local.host, &brick.host, path)?;
+        admission::check_start(&self.local, volume, brick)?;
         let missed = pending_heals(path).unwrap_or_default();
         // The index of a disperse brick also lists the files that are being written.
         if missed > 0 && !force && !volume.is_dispersed() {

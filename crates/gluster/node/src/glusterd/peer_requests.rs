@@ -25,7 +25,7 @@ use super::self_heal_daemon::SelfHealDaemon;
 use super::snapshots::{self, Participant};
 use super::store_writer::StoreWriter;
 use super::watchers::Watchers;
-use super::{brick_path, expected_mounts};
+use super::{admission, brick_path, expected_mounts};
 
 /// How long to wait for this server to apply a change that the requesting server has already applied.
 const LAG_MAX: Duration = Duration::from_secs(3);
@@ -94,6 +94,9 @@ impl PeerRequests {
                         expected_mounts::require_disk(&*self.local.host, &brick.host, &brick.path)?;
                     }
                     brick_path::check_marks(volume, self.local.id)?;
+                    for brick in self.local.bricks(volume) {
+                        admission::check_start(&self.local, volume, brick)?;
+                    }
                     self.local.bricks(volume).try_for_each(brick_path::check_internal_directories)
                 }))
             }
@@ -156,6 +159,7 @@ impl PeerRequests {
             }
             PeerRequest::FenceBrick { volume, path } => done(self.provisional.fence(&volume, &path)),
             PeerRequest::ResumeBrick { volume, path } => done(self.provisional.resume(&volume, &path)),
+            PeerRequest::ReinstateBrick { volume, path } => done(self.provisional.reinstate(&volume, &path)),
             PeerRequest::PauseMounts { volume } => {
                 self.watchers.pause_mounts(&volume);
                 PeerReply::Done

@@ -249,6 +249,11 @@ pub enum PeerRequest {
         volume: String,
         version: u32,
     },
+    /// Starts a brick from a directory that another one had replaced. Only sent to a server that has reported that.
+    ReinstateBrick {
+        volume: String,
+        path: String,
+    },
     /// Reads a brick's heal state from its disk. The brick need not be in the configuration yet.
     InspectBrick {
         volume: String,

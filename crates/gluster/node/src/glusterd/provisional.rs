@@ -17,6 +17,7 @@ use gluster_engine::pool::Pool;
 use threads::{Instant, Mutex};
 use uuid::Uuid;
 
+use super::admission::ServiceRecord;
 use super::brick_supervisor::BrickSupervisor;
 use super::consensus::Consensus;
 use super::local_server::LocalServer;
@@ -107,6 +108,15 @@ impl Provisional {
         self.bricks.set_fence(volume, path, false)?;
         self.confirm(&self.local.pool());
         Ok(())
+    }
+
+    /// Like [`Self::resume`], for a directory that another one had replaced.
+    pub fn reinstate(&self, name: &str, path: &str) -> Result<(), Refusal> {
+        let pool = self.local.pool();
+        let volume = pool.volume(name)?;
+        let record = ServiceRecord::new(&self.local, volume.id, self.local.brick(volume, path)?);
+        record.forget().map_err(|error| Refusal(error.to_string()))?;
+        self.resume(name, path)
     }
 
     /// Prevents the expiry of a fence from starting the brick.

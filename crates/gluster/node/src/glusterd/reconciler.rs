@@ -12,6 +12,7 @@ use gluster_conf::findings::Component;
 use gluster_engine::pool::{Change, Pool};
 use threads::mpsc::Receiver;
 
+use super::admission::ServiceRecord;
 use super::brick_supervisor::BrickSupervisor;
 use super::consensus::{Committed, raft_id};
 use super::hooks::Hooks;
@@ -153,6 +154,10 @@ impl Reconciler {
         }) {
             let _ = std::fs::remove_file(self.local.settings.brick_store(&old.name, brick));
             let _ = std::fs::remove_file(self.local.settings.brick_volfile(&old.name, brick));
+        }
+        let stays = |brick: &Brick| new.is_some_and(|new| self.local.brick(new, &brick.path).is_ok());
+        for brick in self.local.bricks(old).filter(|brick| !stays(brick)) {
+            let _ = ServiceRecord::new(&self.local, old.id, brick).forget();
         }
         if served.is_none() {
             self.self_heal.stop_separate_daemon(old);

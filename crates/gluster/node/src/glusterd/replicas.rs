@@ -1,5 +1,6 @@
 //! Prevents commands from removing the only up-to-date copy of a file, unless `--accept-data-loss` is given.
 
+mod directories;
 mod fragments;
 mod inspection;
 mod inspector;
@@ -10,16 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_api::{Brick, Refusal, Volume, VolumeState};
-use gluster_engine::pool::NewBrick;
 use threads::Instant;
 
 use super::healing::Healing;
 use super::local_server::LocalServer;
-use super::peers::PeerReply;
 use super::servers::Servers;
+pub use directories::Return;
 pub use fragments::{Fragment, local_dirty_inodes, local_fragments};
 pub use inspection::{
-    Inspection, blames, changelog_key, heal_index, is_blank, unlinked_files, unlinked_path,
+    Inspection, blames, changelog_key, has_been_served, has_entries, heal_index, is_blank, unlinked_files,
+    unlinked_path,
 };
 pub use inspector::Inspector;
 pub use safety::Replica;
@@ -154,27 +155,6 @@ impl ReplicaSafety {
             .map_err(|danger| {
                 refusal(volume, "New replicas need current bricks to be filled from", &danger)
             })?;
-        }
-        Ok(())
-    }
-
-    /// Refuses new replicas that hold files. Self-heal would delete the files, or trust their old changelogs.
-    pub fn check_unused(&self, volume: &Volume, bricks: &[NewBrick], loss: DataLoss) -> Result<(), Refusal> {
-        for new in bricks.iter().filter(|_| loss == DataLoss::Refused) {
-            let brick = Brick {
-                server: new.server,
-                host: new.host.clone(),
-                path: new.path.clone(),
-                id: String::new(),
-                logical_volume: None,
-            };
-            if matches!(self.inspector.request_inspection(volume, &brick, &[]), Ok(PeerReply::Inspection(found)) if found.has_entries)
-            {
-                return Refusal::new(format!(
-                    "{new} is not empty: as a new replica it would lose its files, or pass old ones off as current. Nothing was \
-                     changed. Move the directory aside, or name an empty one"
-                ));
-            }
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use gluster_api::{Brick, BrickSpec, Geometry, ProcessRole, Refusal, VolumeState, outcome};
 use gluster_engine::pool::{Change, NewBrick, NewVolume, Pool};
 
+use super::admission::Purpose;
 use super::local_server::LocalServer;
 use super::peers::PeerRequest;
 use super::proposer::{Checks, Proposer};
@@ -61,6 +62,7 @@ impl VolumeAdmin {
         let change = Change::Create(Box::new(new));
         self.proposer.check_readable_by_all(pool, &change)?;
         self.proposer.check_majority(pool)?;
+        self.safety.check_new_bricks(&name, id, &bricks, Purpose::Founding)?;
         let checks = Checks::begin(None);
         brick_directories::with_prepared(&self.servers, &bricks, id, force, Phase::Staging, || {
             self.proposer.commit_checked(change, checks)
@@ -92,6 +94,7 @@ impl VolumeAdmin {
                 self.servers.require(server, host, request, Phase::PreValidation)?;
             }
         }
+        self.safety.check_not_swapped(volume)?;
         brick_directories::with_prepared(
             &self.servers,
             &empty,
@@ -100,12 +103,18 @@ impl VolumeAdmin {
             Phase::PreValidation,
             || self.proposer.commit(change),
         )?;
-        match self.queries.wait_for(&name, |process| process.pid.is_some()).join(", ") {
-            down if down.is_empty() => Ok(()),
-            down => Refusal::new(format!(
-                "The volume is started, but these bricks are not running: {down}. See the glusterd log on their servers"
-            )),
+        let down = self.queries.wait_for(&name, |process| process.pid.is_some());
+        if down.is_empty() {
+            return Ok(());
         }
+        let mut lines = vec![format!(
+            "The volume is started, but these bricks are not running: {}. See the glusterd log on their servers",
+            down.join(", ")
+        )];
+        let stopped =
+            volume.bricks.iter().filter(|brick| down.contains(&brick.to_string())).cloned().collect();
+        lines.extend(self.safety.explain_stopped(volume, stopped).into_iter().map(|objection| objection.0));
+        Refusal::new(lines.join("\n"))
     }
 
     /// `volume stop`: returns once the bricks of all reachable servers have exited.

@@ -6,9 +6,10 @@ use gluster_api::{Brick, BrickSpec, ProcessRole, Refusal, VolumeState};
 use gluster_engine::pool::{Change, Pool};
 
 use super::BrickChanges;
+use crate::glusterd::admission::Purpose;
 use crate::glusterd::peers::PeerRequest;
 use crate::glusterd::proposer::Checks;
-use crate::glusterd::replicas::DataLoss;
+use crate::glusterd::replicas::{DataLoss, Return};
 use crate::glusterd::servers::Phase;
 use crate::glusterd::{brick_directories, resolve};
 
@@ -62,7 +63,7 @@ impl BrickChanges {
         pool.clone().apply(&change)?;
         self.proposer.require_protocol(change.protocol())?;
         if !is_reset {
-            self.safety.check_unused(volume, &bricks, loss)?;
+            self.safety.check_new_bricks(&name, volume.id, &bricks, Purpose::Joining)?;
         }
         // A reset brick becomes a heal sink, so it also loses any data that only it has.
         self.safety.check_copies(volume, &leaving, loss)?;
@@ -89,12 +90,13 @@ impl BrickChanges {
         )
     }
 
-    /// Puts a brick without replicas back into service. Nothing can be healed onto it, so the configuration stays.
+    /// Puts a brick whose files no other has back into service. Nothing can be healed onto it, so the configuration stays.
     fn resume_only_copy(
         &self,
         pool: &Pool,
         name: &str,
         spec: BrickSpec,
+        is_reinstated: bool,
         force: bool,
         loss: DataLoss,
     ) -> Result<Option<String>, Refusal> {
@@ -102,7 +104,10 @@ impl BrickChanges {
         // GlusterFS's procedure for a new disk has `force`. It names the brick, and leaves the former disk as it is.
         let loss = if force { DataLoss::Accepted } else { loss };
         let warning = self.safety.check_has_files(volume, only_copy, loss)?;
-        let request = PeerRequest::ResumeBrick { volume: name.to_owned(), path: spec.path.clone() };
+        let request = match is_reinstated {
+            true => PeerRequest::ReinstateBrick { volume: name.to_owned(), path: spec.path.clone() },
+            false => PeerRequest::ResumeBrick { volume: name.to_owned(), path: spec.path.clone() },
+        };
         let bricks = resolve::bricks(pool, self.local.id, &[spec])?;
         self.proposer.check_majority(pool)?;
         brick_directories::with_prepared(
@@ -117,7 +122,13 @@ impl BrickChanges {
                 self.servers.order(bricks[0].server, &bricks[0].host, request, Phase::PreValidation)
             },
         )?;
-        Ok(warning)
+        let outdated = || {
+            format!(
+                "Warning: another directory has served as {only_copy} since this one did. The volume lacks what was \
+                 written to that one, until you copy it into a mount"
+            )
+        };
+        Ok(warning.or_else(|| is_reinstated.then(outdated)))
     }
 
     /// `reset-brick … start`: stops the brick's process so that its disk can be replaced.
@@ -162,7 +173,7 @@ impl BrickChanges {
         force: bool,
         loss: DataLoss,
     ) -> Result<Option<String>, Refusal> {
-        brick(pool, &name, old)?;
+        let returning = brick(pool, &name, old)?;
         if *old != new {
             return Refusal::new(
                 "When destination brick is new, please use gluster volume replace-brick <volname> <src-brick> <dst-brick> commit \
@@ -180,9 +191,10 @@ impl BrickChanges {
             );
         }
         let is_marked = |refusal: &Refusal| refusal.0.contains("is already part of a volume");
-        let outcome = match pool.volume(&name)?.is_redundant() {
-            true => self.swap_brick(pool, name, old, new, force, loss),
-            false => self.resume_only_copy(pool, &name, new, force, loss),
+        let outcome = match self.safety.check_return(pool.volume(&name)?, returning)? {
+            Return::AsSink => self.swap_brick(pool, name, old, new, force, loss),
+            Return::AsOnlyCopy => self.resume_only_copy(pool, &name, new, false, force, loss),
+            Return::AsReinstated => self.resume_only_copy(pool, &name, new, true, force, loss),
         };
         outcome.map_err(|refusal| {
             if !is_marked(&refusal) {

@@ -13,6 +13,8 @@ use threads::mpsc::{Receiver, RecvTimeoutError};
 use uuid::Uuid;
 
 use super::absent_brick::AbsentBrick;
+use super::starts_bricks;
+use crate::glusterd::admission::{self, ServiceRecord};
 use crate::glusterd::brick_supervisor::BrickSupervisor;
 use crate::glusterd::consensus::Committed;
 use crate::glusterd::local_server::LocalServer;
@@ -33,6 +35,15 @@ fn is_first_start(old: Option<&Volume>, volume: &Volume, brick: &Brick) -> bool 
     old.is_some_and(|old| {
         old.state == VolumeState::Created || set.all(|new| old.bricks.iter().all(|known| known.id != new.id))
     })
+}
+
+/// Whether `changes` only replace or reset other bricks. This one may then be stopped for a change of its own disk.
+fn concern_only_others(changes: &[Change], volume: &Volume, brick: &Brick) -> bool {
+    let mut starting = changes.iter().filter(|change| starts_bricks(change, &volume.name)).peekable();
+    starting.peek().is_some()
+        && starting.all(|change| {
+            matches!(change, Change::ReplaceBrick { new, .. } if (new.server, &new.path) != (brick.server, &brick.path))
+        })
 }
 
 pub struct BrickStarter {
@@ -72,27 +83,38 @@ impl BrickStarter {
         // Without `old`, the changes are being replayed after a restart.
         let force =
             old.is_some() && changes.contains(&Change::Start { volume: volume.name.clone(), force: true });
-        let mut bricks: Vec<&Brick> = self
+        let is_spared = |brick: &Brick| old.is_some() && concern_only_others(changes, volume, brick);
+        let (running, mut bricks) = self
             .local
             .bricks(volume)
-            .filter(|brick| self.processes.brick(&volume.name, brick).is_none())
-            .collect();
+            .filter(|brick| !is_spared(brick))
+            .partition::<Vec<_>, _>(|brick| self.processes.brick(&volume.name, brick).is_some());
+        // GlusterFS or an earlier release may have started them.
+        for brick in running {
+            if old.is_none() && brick_path::is_marked(&brick.path, volume.id) {
+                ServiceRecord::new(&self.local, volume.id, brick).update();
+            }
+        }
         bricks.retain(|brick| {
             let ready = snapshots::make_ready(volume, brick);
             ready.inspect_err(|error| tracing::error!("brick {brick} cannot be started: {error:#}")).is_ok()
         });
         // Start empty bricks last, because marking them needs the others.
         bricks.sort_by_cached_key(|brick| replicas::is_blank(Path::new(&brick.path)));
-        self.waiting.retain(|(id, _)| *id != volume.id);
-        self.absent.retain(|(id, ..)| *id != volume.id);
+        self.waiting.retain(|(id, brick)| *id != volume.id || is_spared(brick));
+        self.absent.retain(|(id, brick, _)| *id != volume.id || is_spared(brick));
         for brick in bricks {
             let watch = AbsentBrick::watch(&*self.local.host, Path::new(&brick.path));
-            // The command marks an empty directory that nothing can fill, if it accepts the loss of the files.
+            // The command marks a new directory that nothing can fill, if it accepts the loss of the files.
+            let is_new_volume = old.is_some_and(|old| old.state == VolumeState::Created);
             let may_mark = force
                 && (volume.is_redundant()
-                    || old.is_some_and(|old| old.state == VolumeState::Created)
-                    || !replicas::is_blank(Path::new(&brick.path)));
+                    || is_new_volume
+                    || replicas::has_been_served(Path::new(&brick.path)));
             let marked = expected_mounts::require_disk(&*self.local.host, &brick.host, &brick.path)
+                .and_then(|()| {
+                    if is_new_volume { Ok(()) } else { admission::check_start(&self.local, volume, brick) }
+                })
                 .map_err(anyhow::Error::from)
                 .and_then(|()| brick_path::require_mark(&brick.path, volume.id, may_mark));
             if marked.is_err() || !brick_path::is_marked(&brick.path, volume.id) {

@@ -18,6 +18,8 @@ use serde::{Deserialize, Serialize};
 use threads::Instant;
 use uuid::Uuid;
 
+use crate::glusterd::admission::{Contents, Origin};
+
 /// The time limit for scanning a brick's heal index. It is shorter than the time for which the requesting
 /// server waits.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -75,6 +77,9 @@ pub struct Inspection {
     /// `None` if the brick has entries, has been served, or is on a disk that is not mounted.
     #[serde(default)]
     pub vacancy: Option<Vacancy>,
+    /// `None` from a server of protocol 0.
+    #[serde(default)]
+    pub contents: Option<Contents>,
 }
 
 /// What a mounted disk has in the place of a brick that it has never held.
@@ -118,6 +123,18 @@ impl Inspection {
             }
         }
         Ok(found)
+    }
+
+    /// What the directory holds, as far as its server has said.
+    pub fn contents(&self) -> Contents {
+        self.contents.clone().unwrap_or_else(|| {
+            let origin = match (self.has_entries, self.is_marked) {
+                (false, _) => Origin::Blank,
+                (true, true) => Origin::Unrecorded,
+                (true, false) => Origin::Plain,
+            };
+            Contents { origin, has_entries: self.has_entries, root_range: None }
+        })
     }
 
     /// Records which bricks one inode blames. An unreadable changelog counts against all other bricks.
@@ -194,7 +211,11 @@ pub fn blames(path: &Path, id: &str) -> Result<bool, Errno> {
 
 /// Whether a directory is empty and has never been served as a brick.
 pub fn is_blank(root: &Path) -> bool {
-    root.join(handle(&ROOT)).symlink_metadata().is_err() && has_entries(root).is_ok_and(|has| !has)
+    !has_been_served(root) && has_entries(root).is_ok_and(|has| !has)
+}
+
+pub fn has_been_served(root: &Path) -> bool {
+    root.join(handle(&ROOT)).symlink_metadata().is_ok()
 }
 
 /// Lists a directory, treating a missing one as empty.
@@ -205,7 +226,8 @@ fn list(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<std::fs:
     }
 }
 
-fn has_entries(root: &Path) -> io::Result<bool> {
+/// Whether a directory holds anything but what a file system or a brick creates by itself.
+pub fn has_entries(root: &Path) -> io::Result<bool> {
     for entry in list(root)? {
         let name = entry?.file_name();
         let is_private = [INTERNAL_DIR, "lost+found", ".trashcan"].iter().any(|own| name == **own);

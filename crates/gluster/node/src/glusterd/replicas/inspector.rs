@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::inspection::{PendingHeals, Vacancy, is_blank};
 use super::safety::Presence;
 use super::{Inspection, Replica};
+use crate::glusterd::admission::Contents;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peer_client::PeerClient;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
@@ -38,6 +39,22 @@ impl Inspector {
         set.iter().zip(found).enumerate().map(replica).collect()
     }
 
+    /// Reads directories in parallel, without their changelogs. They need not be bricks yet.
+    pub fn inspect_directories(
+        &self,
+        volume: &str,
+        volume_id: Uuid,
+        bricks: Vec<Brick>,
+    ) -> Vec<Option<Inspection>> {
+        let (own, volume) = (self.clone(), volume.to_owned());
+        parallel::map(bricks, move |brick| {
+            match own.request_inspection(&volume, volume_id, &brick, Vec::new()) {
+                Ok(PeerReply::Inspection(found)) => Some(found),
+                _ => None,
+            }
+        })
+    }
+
     /// Reads the heal state of a brick of this server, or of a directory that is to become one.
     pub fn inspect_local(&self, volume: &str, volume_id: Uuid, brick: &Brick, set: &[String]) -> PeerReply {
         match Inspection::read(Path::new(&brick.path), &brick.id, set) {
@@ -45,6 +62,7 @@ impl Inspector {
                 is_running: self.processes.brick(volume, brick).is_some(),
                 is_marked: brick_path::is_marked(&brick.path, volume_id),
                 vacancy: self.vacancy(brick),
+                contents: Contents::read(&self.local, volume_id, brick).ok(),
                 ..found
             }),
             Err(error) => PeerReply::Refused(Refusal(format!("{brick}: {error}"))),
@@ -59,19 +77,18 @@ impl Inspector {
         is_vacant.then(|| if root.exists() { Vacancy::EmptyDirectory } else { Vacancy::NoDirectory })
     }
 
-    pub fn request_inspection(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> io::Result<PeerReply> {
-        // Only replicas blame each other.
-        let set: Vec<_> =
-            set.iter().filter(|_| !volume.is_dispersed()).map(|brick| brick.id.clone()).collect();
+    fn request_inspection(
+        &self,
+        volume: &str,
+        volume_id: Uuid,
+        brick: &Brick,
+        set: Vec<String>,
+    ) -> io::Result<PeerReply> {
         if brick.server == self.local.id {
-            return Ok(self.inspect_local(&volume.name, volume.id, brick, &set));
+            return Ok(self.inspect_local(volume, volume_id, brick, &set));
         }
-        let request = PeerRequest::InspectBrick {
-            volume: volume.name.clone(),
-            volume_id: volume.id,
-            brick: brick.clone(),
-            set,
-        };
+        let request =
+            PeerRequest::InspectBrick { volume: volume.to_owned(), volume_id, brick: brick.clone(), set };
         self.client.request(brick.server, &request)
     }
 
@@ -99,7 +116,9 @@ impl Inspector {
 
     fn presence(&self, volume: &Volume, brick: &Brick, set: &[Brick]) -> Presence {
         use io::ErrorKind::{ConnectionRefused, ConnectionReset, InvalidData, UnexpectedEof, WouldBlock};
-        match self.request_inspection(volume, brick, set).map_err(|error| error.kind()) {
+        // Only replicas blame each other.
+        let ids = set.iter().filter(|_| !volume.is_dispersed()).map(|brick| brick.id.clone()).collect();
+        match self.request_inspection(&volume.name, volume.id, brick, ids).map_err(|error| error.kind()) {
             Ok(PeerReply::Inspection(found)) => Presence::Inspected(found),
             // An earlier release closes the connection on an unknown request.
             Err(UnexpectedEof | ConnectionReset) => {

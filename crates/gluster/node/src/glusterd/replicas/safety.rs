@@ -3,6 +3,7 @@
 use gluster_api::Brick;
 
 use super::Inspection;
+use crate::glusterd::admission::{self, Purpose};
 
 /// The result of asking a brick's server for the brick's heal state.
 #[derive(Clone, Debug)]
@@ -51,9 +52,14 @@ impl Replica<'_> {
 
     /// Why the brick cannot serve clients, or `None` if it can.
     pub(super) fn unavailability(&self, is_started: bool) -> Option<&'static str> {
+        let is_admitted =
+            |found: &Inspection| admission::check(self.brick, &found.contents(), Purpose::Replica).is_ok();
         match self.inspection() {
             None => Some("cannot be reached"),
             Some(found) if !found.is_marked => Some("has no volume id: its disk is missing or new"),
+            Some(found) if !found.is_running && !is_admitted(found) => {
+                Some("is not on the disk that it last served from")
+            }
             Some(found) if is_started && !found.is_running => Some("is not running"),
             Some(_) => None,
         }
@@ -163,6 +169,7 @@ pub fn check_growth(set: &[Replica<'_>], is_started: bool) -> Result<(), Hazard>
 mod tests {
     use super::super::inspection::PendingHeals;
     use super::*;
+    use crate::glusterd::admission::{Contents, Origin};
 
     fn bricks() -> [Brick; 3] {
         ["a", "b", "c"].map(|name| Brick {
@@ -250,6 +257,15 @@ mod tests {
         let set = set(&bricks, &[Some(stopped(&[])), Some(stopped(&[]))], false);
         assert_eq!(check_removal(&set, &[&bricks[0]], false), Ok(()));
         check_removal(&set, &[&bricks[0]], true).expect_err("clients could not use what stays");
+    }
+
+    #[test]
+    fn a_replaced_disk_is_no_current_copy() {
+        let bricks = bricks();
+        let contents = Some(Contents { origin: Origin::Superseded, has_entries: true, root_range: None });
+        let set = set(&bricks, &[Some(stopped(&[])), Some(Inspection { contents, ..stopped(&[]) })], false);
+        check_removal(&set, &[&bricks[0]], false).expect_err("no changelog blames the disk that stays");
+        assert_eq!(check_removal(&set, &[&bricks[1]], false), Ok(()));
     }
 
     #[test]

@@ -5,11 +5,12 @@ use gluster_api::{Brick, Refusal, Volume, VolumeState};
 
 use super::inspection::Vacancy;
 use super::{DataLoss, Replica, ReplicaSafety};
+use crate::glusterd::admission::Origin;
 use crate::glusterd::geo;
 
-fn refusal(brick: &Brick, alternative: &str) -> Refusal {
+fn refusal(brick: &Brick, state: &str, alternative: &str) -> Refusal {
     Refusal(format!(
-        "{brick} is empty, and no other brick has its files, so they would leave the volume. Nothing was changed. Mount \
+        "{brick} {state}, and no other brick has its files, so they would leave the volume. Nothing was changed. Mount \
          its former disk, or copy its directory from there with 'cp -a', and try again{alternative}. If the files are lost for \
          good, repeat the command with --accept-data-loss"
     ))
@@ -20,7 +21,7 @@ fn vacancy(replica: &Replica<'_>) -> Option<Vacancy> {
 }
 
 impl ReplicaSafety {
-    /// Refuses to reset a brick without replicas onto an empty disk, unless geo-replication fills it again or the loss is
+    /// Refuses to reset a brick without replicas onto a disk that lacks it, unless geo-replication fills it again or the loss is
     /// accepted. Returns a warning in that last case.
     pub fn check_has_files(
         &self,
@@ -32,12 +33,17 @@ impl ReplicaSafety {
             geo::describe_secondary(&self.servers, volume)
                 .is_some_and(|copy| !copy.is_released && copy.foreign_write_s.is_none())
         };
-        match self.inspector.inspect(volume, std::slice::from_ref(brick))[0].inspection() {
-            None => Refusal::new(format!("{brick} cannot be read, or its server is not connected")),
-            Some(found) if found.vacancy.is_none() || is_refilled() => Ok(None),
-            Some(_) if loss == DataLoss::Refused => Err(refusal(brick, "")),
-            Some(_) => Ok(Some(format!(
-                "Warning: {brick} is empty, and no other brick has its files. The volume lacks them until you copy them \
+        let state = match self.inspector.inspect(volume, std::slice::from_ref(brick))[0].inspection() {
+            None => return Refusal::new(format!("{brick} cannot be read, or its server is not connected")),
+            Some(found) if found.vacancy.is_some() => "is empty",
+            Some(found) if found.contents().origin == Origin::Plain => "has never been a brick",
+            Some(_) => return Ok(None),
+        };
+        match loss {
+            _ if is_refilled() => Ok(None),
+            DataLoss::Refused => Err(refusal(brick, state, "")),
+            DataLoss::Accepted => Ok(Some(format!(
+                "Warning: {brick} {state}, and no other brick has its files. The volume lacks them until you copy them \
                  into a mount, from the former disk or from a backup"
             ))),
         }
@@ -66,9 +72,11 @@ impl ReplicaSafety {
             }
         }
         match found.first() {
-            Some(brick) if loss == DataLoss::Refused => {
-                Err(refusal(brick, ", or remove the empty directory to start only the other bricks"))
-            }
+            Some(brick) if loss == DataLoss::Refused => Err(refusal(
+                brick,
+                "is empty",
+                ", or remove the empty directory to start only the other bricks",
+            )),
             _ => Ok(found),
         }
     }

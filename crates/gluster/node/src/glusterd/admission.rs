@@ -1,0 +1,98 @@
+//! Decides whether a directory may serve as a brick, from what it holds and whose it is. No option overrules a
+//! refusal, because moving the directory aside is always possible and loses nothing.
+
+mod contents;
+mod service_record;
+
+use std::fmt::Display;
+
+use gluster_api::{Brick, Refusal, Volume};
+
+use super::local_server::LocalServer;
+pub use contents::{Contents, Origin};
+pub use service_record::ServiceRecord;
+
+/// What a directory is about to become.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Purpose {
+    /// A brick of a new volume, which takes over the files.
+    Founding,
+    /// A new brick of an existing volume.
+    Joining,
+    /// A brick that returns to its replica set or disperse set, where self-heal trusts it or overwrites it.
+    Replica,
+    /// A brick that returns, and that no other brick can overwrite.
+    OnlyCopy,
+}
+
+impl Purpose {
+    /// The purpose of a directory in the place of one of the volume's bricks.
+    pub fn of_brick_in(volume: &Volume) -> Self {
+        if volume.is_redundant() { Self::Replica } else { Self::OnlyCopy }
+    }
+}
+
+/// Refuses a directory whose files would be lost, or would pass for the volume's current ones.
+pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Result<(), Refusal> {
+    const RIGHT_DISK: &str = "Mount the right disk, or move the directory aside";
+    let objection = match (purpose, &contents.origin) {
+        (_, Origin::Alias(other)) => format!("is the same directory as the brick {other}. Name another one"),
+        (Purpose::Joining, _) if contents.has_entries => {
+            "is not empty: as a new brick it would lose its files, or pass old ones off as current. Move the \
+             directory aside, or name an empty one"
+                .to_owned()
+        }
+        (Purpose::Founding | Purpose::Joining, _)
+        | (_, Origin::Blank | Origin::Current | Origin::Unrecorded)
+        | (Purpose::OnlyCopy, Origin::Superseded | Origin::Plain) => return Ok(()),
+        (_, Origin::OtherVolume(id)) => {
+            format!("holds a brick of another volume, with the id {id}. {RIGHT_DISK}")
+        }
+        (_, Origin::OtherBrick(other)) => {
+            format!("holds another brick of this volume, last served as {other}. {RIGHT_DISK}")
+        }
+        (Purpose::Replica, Origin::Plain) => {
+            format!("holds files that are not the volume's, and self-heal would delete them. {RIGHT_DISK}")
+        }
+        (Purpose::Replica, Origin::Superseded) => format!(
+            "is not the directory that last served as this brick, so its files may be outdated. {RIGHT_DISK} and \
+             let 'reset-brick' fill a new one. Keep the old one until you know that the volume has its files"
+        ),
+    };
+    Refusal::new(format!("{brick} {objection}"))
+}
+
+/// Checks the directory of one of this server's bricks before it starts.
+pub fn check_start(local: &LocalServer, volume: &Volume, brick: &Brick) -> Result<(), Refusal> {
+    let contents =
+        Contents::read(local, volume.id, brick).map_err(|error| Refusal(format!("{brick}: {error}")))?;
+    check(brick, &contents, Purpose::of_brick_in(volume))
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn each_origin_is_admitted_only_where_it_does_no_harm() {
+        let purposes = [Purpose::Founding, Purpose::Joining, Purpose::Replica, Purpose::OnlyCopy];
+        for (origin, has_entries, expected) in [
+            (Origin::Blank, false, [true, true, true, true]),
+            (Origin::Current, true, [true, false, true, true]),
+            (Origin::Unrecorded, true, [true, false, true, true]),
+            (Origin::Superseded, true, [true, false, false, true]),
+            (Origin::Superseded, false, [true, true, false, true]),
+            (Origin::Plain, true, [true, false, false, true]),
+            (Origin::OtherBrick("a:/2".into()), true, [true, false, false, false]),
+            (Origin::OtherVolume(Uuid::nil()), true, [true, false, false, false]),
+            (Origin::OtherVolume(Uuid::nil()), false, [true, true, false, false]),
+            (Origin::Alias("a:/2".into()), false, [false, false, false, false]),
+        ] {
+            let contents = Contents { origin, has_entries, root_range: None };
+            let admitted = purposes.map(|purpose| check(&"a:/1", &contents, purpose).is_ok());
+            assert_eq!(admitted, expected, "{contents:?}");
+        }
+    }
+}

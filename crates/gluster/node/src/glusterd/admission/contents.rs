@@ -1,0 +1,99 @@
+//! Reads what a local directory holds, and whose it is.
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use gluster_api::Brick;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::service_record::{ServiceRecord, Stamp};
+use crate::glusterd::brick_path;
+use crate::glusterd::local_server::LocalServer;
+use crate::glusterd::replicas::{has_been_served, has_entries};
+
+/// The xattr with a subvolume's part of a directory's layout. The range is in the second half of its value.
+const LAYOUT: &str = "trusted.glusterfs.dht";
+
+/// Where a directory comes from, seen from the brick in whose place it is.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Origin {
+    /// It is missing or empty, and has never been served.
+    Blank,
+    /// It was the last to serve as this brick.
+    Current,
+    /// Nothing says that it is not this brick, and the server has no record of the brick.
+    Unrecorded,
+    /// Another directory was the last to serve as this brick.
+    Superseded,
+    /// It has the files of this other brick of the volume.
+    OtherBrick(String),
+    OtherVolume(Uuid),
+    /// It has files, and has never been a brick.
+    Plain,
+    /// It is this brick of another volume, under a second path.
+    Alias(String),
+}
+
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Contents {
+    pub origin: Origin,
+    pub has_entries: bool,
+    /// The root's range of name hashes, which the bricks of one subvolume share.
+    pub root_range: Option<[u8; 8]>,
+}
+
+impl Contents {
+    /// Reads the directory of `brick`, which need not be in the configuration yet.
+    pub fn read(local: &LocalServer, volume_id: Uuid, brick: &Brick) -> io::Result<Self> {
+        let root = Path::new(&brick.path);
+        let has_entries = has_entries(root)?;
+        Ok(Self {
+            origin: origin(local, volume_id, brick, has_entries),
+            has_entries,
+            root_range: range_of(root),
+        })
+    }
+}
+
+fn origin(local: &LocalServer, volume_id: Uuid, brick: &Brick, has_entries: bool) -> Origin {
+    let root = Path::new(&brick.path);
+    let owner = brick_path::volume_id_of(&brick.path).ok();
+    // A restored or cloned brick has its snapshot's id until it first starts.
+    let stranger = owner.filter(|owner| *owner != volume_id && !brick.is_copy());
+    if let Some(alias) = stranger.and_then(|owner| find_alias(local, owner, root)) {
+        return Origin::Alias(alias);
+    }
+    let is_served = has_been_served(root);
+    if !is_served && !has_entries {
+        return Origin::Blank;
+    }
+    if let Some(owner) = stranger {
+        return Origin::OtherVolume(owner);
+    }
+    if !is_served && owner.is_none() {
+        return Origin::Plain;
+    }
+    match (Stamp::of_directory(volume_id, brick), ServiceRecord::new(local, volume_id, brick).read()) {
+        (Some(found), Some(recorded)) if found == recorded => Origin::Current,
+        (Some(found), _) if has_entries && found.brick_id != brick.id => Origin::OtherBrick(found.brick_name),
+        (_, Some(_)) => Origin::Superseded,
+        (_, None) => Origin::Unrecorded,
+    }
+}
+
+/// This server's brick of the volume `owner` whose directory is `root`.
+fn find_alias(local: &LocalServer, owner: Uuid, root: &Path) -> Option<String> {
+    let inode = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    let (pool, wanted) = (local.pool(), inode(root)?);
+    let volume = pool.volumes.iter().find(|volume| volume.id == owner)?;
+    local.bricks(volume).find(|brick| inode(Path::new(&brick.path)) == Some(wanted)).map(Brick::to_string)
+}
+
+fn range_of(root: &Path) -> Option<[u8; 8]> {
+    let mut layout = [0_u8; 16];
+    let len = rustix::fs::lgetxattr(root, LAYOUT, &mut layout).ok()?;
+    layout.last_chunk().copied().filter(|range| len == layout.len() && *range != [0; 8])
+}

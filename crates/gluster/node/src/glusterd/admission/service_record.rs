@@ -1,0 +1,109 @@
+//! Remembers which directory has last served as a brick. Changelogs name a brick, not a disk, so they cannot tell a
+//! disk from the one that has replaced it.
+//!
+//! The directory and its server each keep the same stamp. The directory's is a file, because self-heal copies the
+//! xattrs of a root to the other replicas.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use gluster_api::Brick;
+use gluster_format::brick::INTERNAL_DIR;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+use xxhash_rust::xxh64::xxh64;
+
+use crate::glusterd::local_server::LocalServer;
+use crate::glusterd::random;
+use crate::glusterd::store_files::write_atomically;
+
+const STAMP_BYTES_MAX: u64 = 16 << 10;
+
+#[derive(Deserialize, Eq, PartialEq, Serialize)]
+pub(super) struct Stamp {
+    volume_id: Uuid,
+    pub brick_id: String,
+    /// `HOST:PATH`, for messages.
+    pub brick_name: String,
+    /// Differs for each directory that serves as the brick.
+    serial: Uuid,
+}
+
+impl Stamp {
+    pub fn of_directory(volume_id: Uuid, brick: &Brick) -> Option<Self> {
+        Self::read(&stamp_file(brick), volume_id)
+    }
+
+    /// Ignores another volume's stamp, which a clone or a re-created volume inherits.
+    fn read(file: &Path, volume_id: Uuid) -> Option<Self> {
+        let reader = io::BufReader::new(File::open(file).ok()?.take(STAMP_BYTES_MAX));
+        serde_json::from_reader(reader).ok().filter(|stamp: &Self| stamp.volume_id == volume_id)
+    }
+}
+
+fn stamp_file(brick: &Brick) -> PathBuf {
+    Path::new(&brick.path).join(INTERNAL_DIR).join("lockstep-brick")
+}
+
+/// The server's stamp for one of its bricks. It is removed before another directory serves, so it is never outdated.
+pub struct ServiceRecord<'a> {
+    store: PathBuf,
+    volume_id: Uuid,
+    brick: &'a Brick,
+}
+
+impl<'a> ServiceRecord<'a> {
+    pub fn new(local: &LocalServer, volume_id: Uuid, brick: &'a Brick) -> Self {
+        Self { store: local.settings.directory.join("lockstep/served-bricks"), volume_id, brick }
+    }
+
+    fn file(&self) -> PathBuf {
+        self.store.join(format!("{:016x}.json", xxh64(self.brick.path.as_bytes(), 0)))
+    }
+
+    pub(super) fn read(&self) -> Option<Stamp> {
+        Stamp::read(&self.file(), self.volume_id)
+    }
+
+    fn is_current(&self) -> bool {
+        self.read().is_some_and(|stamp| Some(stamp) == Stamp::of_directory(self.volume_id, self.brick))
+    }
+
+    /// Removes the record if it is of another directory than the one at the brick's path.
+    pub fn forget_predecessor(&self) -> io::Result<()> {
+        if self.is_current() { Ok(()) } else { self.forget() }
+    }
+
+    pub fn forget(&self) -> io::Result<()> {
+        let file = self.file();
+        match fs::remove_file(&file).and_then(|()| File::open(&self.store)?.sync_all()) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(io::Error::new(error.kind(), format!("{}: {error}", file.display())))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Records the directory of a running brick. A failure is only logged, because a brick must run on a full disk.
+    pub fn update(&self) {
+        if !self.is_current()
+            && let Err(error) = self.replace()
+        {
+            tracing::warn!("cannot record which disk serves as brick {}: {error}", self.brick);
+        }
+    }
+
+    fn replace(&self) -> io::Result<()> {
+        self.forget()?;
+        let stamp = serde_json::to_vec(&Stamp {
+            volume_id: self.volume_id,
+            brick_id: self.brick.id.clone(),
+            brick_name: self.brick.to_string(),
+            serial: random::uuid(),
+        })?;
+        write_atomically(&stamp_file(self.brick), &stamp, 0o600)?;
+        fs::create_dir_all(&self.store)?;
+        write_atomically(&self.file(), &stamp, 0o600)
+    }
+}
