@@ -117,6 +117,13 @@ fn the_only_current_copy_stays() {
     gluster(&lab, "a", "volume reset-brick v a:/bricks/3 start");
     gluster(&lab, "a", "volume reset-brick v a:/bricks/3 a:/bricks/3 commit force");
     assert_eq!(lab.inside("a", "cat /bricks/3/d/f"), "new\n");
+    // A stray file does not make a new disk pass for that brick.
+    gluster(&lab, "a", "volume reset-brick v a:/bricks/3 start");
+    lab.inside("a", "cd /bricks && mv 3 old && mkdir 3 && touch 3/README");
+    for words in ["volume start v force", "volume reset-brick v a:/bricks/3 a:/bricks/3 commit"] {
+        refuses(&lab, words, "a:/bricks/3 has never been a brick");
+    }
+    gluster(&lab, "a", "--accept-data-loss volume start v force");
 }
 
 /// Starts the volume `v` on the bricks /bricks/1 to /bricks/`count` of one server, and writes `old` to some files.

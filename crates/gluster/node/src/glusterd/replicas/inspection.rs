@@ -74,7 +74,7 @@ pub struct Inspection {
     /// The files whose copies on this brick do not match their signatures.
     #[serde(default)]
     pub damaged: PendingHeals,
-    /// `None` if the brick has entries, has been served, or is on a disk that is not mounted.
+    /// `None` if the brick has the volume's files, has been served, or is on a disk that is not mounted.
     #[serde(default)]
     pub vacancy: Option<Vacancy>,
     /// `None` from a server of protocol 0.
@@ -88,6 +88,8 @@ pub struct Inspection {
 pub enum Vacancy {
     NoDirectory,
     EmptyDirectory,
+    /// A directory whose files have never been in a brick.
+    PlainFiles,
 }
 
 impl Inspection {

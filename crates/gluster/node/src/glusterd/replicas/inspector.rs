@@ -7,10 +7,10 @@ use std::sync::Arc;
 use gluster_api::{Brick, ProcessRole, Refusal, Volume};
 use uuid::Uuid;
 
-use super::inspection::{PendingHeals, Vacancy, is_blank};
+use super::inspection::{PendingHeals, Vacancy};
 use super::safety::Presence;
 use super::{Inspection, Replica};
-use crate::glusterd::admission::Contents;
+use crate::glusterd::admission::{Contents, Origin};
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peer_client::PeerClient;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
@@ -57,24 +57,29 @@ impl Inspector {
 
     /// Reads the heal state of a brick of this server, or of a directory that is to become one.
     pub fn inspect_local(&self, volume: &str, volume_id: Uuid, brick: &Brick, set: &[String]) -> PeerReply {
-        match Inspection::read(Path::new(&brick.path), &brick.id, set) {
-            Ok(found) => PeerReply::Inspection(Inspection {
+        let found = Inspection::read(Path::new(&brick.path), &brick.id, set);
+        match found.and_then(|found| Ok((found, Contents::read(&self.local, volume_id, brick)?))) {
+            Ok((found, contents)) => PeerReply::Inspection(Inspection {
                 is_running: self.processes.brick(volume, brick).is_some(),
                 is_marked: brick_path::is_marked(&brick.path, volume_id),
-                vacancy: self.vacancy(brick),
-                contents: Contents::read(&self.local, volume_id, brick).ok(),
+                vacancy: self.vacancy(brick, &contents.origin),
+                contents: Some(contents),
                 ..found
             }),
             Err(error) => PeerReply::Refused(Refusal(format!("{brick}: {error}"))),
         }
     }
 
-    fn vacancy(&self, brick: &Brick) -> Option<Vacancy> {
-        let root = Path::new(&brick.path);
-        let is_vacant = is_blank(root)
-            && expected_mounts::require_disk(&*self.local.host, &brick.host, &brick.path).is_ok()
+    fn vacancy(&self, brick: &Brick, origin: &Origin) -> Option<Vacancy> {
+        let vacancy = match origin {
+            Origin::Blank if Path::new(&brick.path).exists() => Vacancy::EmptyDirectory,
+            Origin::Blank => Vacancy::NoDirectory,
+            Origin::Plain => Vacancy::PlainFiles,
+            _ => return None,
+        };
+        let is_mounted = expected_mounts::require_disk(&*self.local.host, &brick.host, &brick.path).is_ok()
             && (brick.logical_volume.is_none() || snapshots::is_mounted(brick));
-        is_vacant.then(|| if root.exists() { Vacancy::EmptyDirectory } else { Vacancy::NoDirectory })
+        is_mounted.then_some(vacancy)
     }
 
     fn request_inspection(

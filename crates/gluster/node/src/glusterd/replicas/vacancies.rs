@@ -5,7 +5,6 @@ use gluster_api::{Brick, Refusal, Volume, VolumeState};
 
 use super::inspection::Vacancy;
 use super::{DataLoss, Replica, ReplicaSafety};
-use crate::glusterd::admission::Origin;
 use crate::glusterd::geo;
 
 fn refusal(brick: &Brick, state: &str, alternative: &str) -> Refusal {
@@ -18,6 +17,13 @@ fn refusal(brick: &Brick, state: &str, alternative: &str) -> Refusal {
 
 fn vacancy(replica: &Replica<'_>) -> Option<Vacancy> {
     replica.inspection()?.vacancy
+}
+
+const fn describe(vacancy: Vacancy) -> &'static str {
+    match vacancy {
+        Vacancy::NoDirectory | Vacancy::EmptyDirectory => "is empty",
+        Vacancy::PlainFiles => "has never been a brick",
+    }
 }
 
 impl ReplicaSafety {
@@ -33,12 +39,11 @@ impl ReplicaSafety {
             geo::describe_secondary(&self.servers, volume)
                 .is_some_and(|copy| !copy.is_released && copy.foreign_write_s.is_none())
         };
-        let state = match self.inspector.inspect(volume, std::slice::from_ref(brick))[0].inspection() {
-            None => return Refusal::new(format!("{brick} cannot be read, or its server is not connected")),
-            Some(found) if found.vacancy.is_some() => "is empty",
-            Some(found) if found.contents().origin == Origin::Plain => "has never been a brick",
-            Some(_) => return Ok(None),
-        };
+        let found = &self.inspector.inspect(volume, std::slice::from_ref(brick))[0];
+        if found.inspection().is_none() {
+            return Refusal::new(format!("{brick} cannot be read, or its server is not connected"));
+        }
+        let Some(state) = vacancy(found).map(describe) else { return Ok(None) };
         match loss {
             _ if is_refilled() => Ok(None),
             DataLoss::Refused => Err(refusal(brick, state, "")),
@@ -49,7 +54,7 @@ impl ReplicaSafety {
         }
     }
 
-    /// The empty directories that `volume start … force` would put into service with no brick to fill them from.
+    /// The new directories that `volume start … force` would put into service with no brick to fill them from.
     /// Reads only the sets of which each brick `is_down` on a server that answers.
     ///
     /// # Errors
@@ -60,24 +65,27 @@ impl ReplicaSafety {
         is_down: impl Fn(&Brick) -> bool,
         loss: DataLoss,
     ) -> Result<Vec<&'a Brick>, Refusal> {
-        let is_unmarked =
-            |one: &&Replica<'_>| vacancy(one) == Some(Vacancy::EmptyDirectory) && !one.is_empty();
+        let to_mark = |one: &Replica<'a>| match vacancy(one)? {
+            vacancy @ Vacancy::EmptyDirectory if !one.is_empty() => Some((one.brick, vacancy)),
+            vacancy @ Vacancy::PlainFiles if !volume.is_redundant() => Some((one.brick, vacancy)),
+            _ => None,
+        };
         let mut found = Vec::new();
         for set in
             volume.sets().filter(|set| volume.state != VolumeState::Created && set.iter().all(&is_down))
         {
             let set = self.inspector.inspect(volume, set);
             if set.iter().all(|one| one.is_arbiter || vacancy(one).is_some()) {
-                found.extend(set.iter().filter(is_unmarked).map(|one| one.brick));
+                found.extend(set.iter().filter_map(to_mark));
             }
         }
         match found.first() {
-            Some(brick) if loss == DataLoss::Refused => Err(refusal(
+            Some(&(brick, vacancy)) if loss == DataLoss::Refused => Err(refusal(
                 brick,
-                "is empty",
-                ", or remove the empty directory to start only the other bricks",
+                describe(vacancy),
+                ", or move the directory aside to start only the other bricks",
             )),
-            _ => Ok(found),
+            _ => Ok(found.into_iter().map(|(brick, _)| brick).collect()),
         }
     }
 }
