@@ -192,9 +192,9 @@ impl BrickChanges {
         }
         let is_marked = |refusal: &Refusal| refusal.0.contains("is already part of a volume");
         let outcome = match self.safety.check_return(pool.volume(&name)?, returning)? {
-            Return::AsSink => self.swap_brick(pool, name, old, new, force, loss),
-            Return::AsOnlyCopy => self.resume_only_copy(pool, &name, new, false, force, loss),
-            Return::AsReinstated => self.resume_only_copy(pool, &name, new, true, force, loss),
+            Return::Sink => self.swap_brick(pool, name, old, new, force, loss),
+            Return::OnlyCopy => self.resume_only_copy(pool, &name, new, false, force, loss),
+            Return::Reinstated => self.resume_only_copy(pool, &name, new, true, force, loss),
         };
         outcome.map_err(|refusal| {
             if !is_marked(&refusal) {

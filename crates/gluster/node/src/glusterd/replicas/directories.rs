@@ -13,11 +13,11 @@ use crate::glusterd::admission::{self, Origin, Purpose};
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Return {
     /// Self-heal makes it equal to the others of its set.
-    AsSink,
+    Sink,
     /// No other brick has its files.
-    AsOnlyCopy,
+    OnlyCopy,
     /// The same, for a directory that another one had replaced.
-    AsReinstated,
+    Reinstated,
 }
 
 impl ReplicaSafety {
@@ -49,7 +49,7 @@ impl ReplicaSafety {
         let position = set.iter().position(|member| member == brick).unwrap_or_default();
         let mut others = self.inspector.inspect_directories(&volume.name, volume.id, set);
         let Some(contents) = others.remove(position).map(|found| found.contents()) else {
-            return Ok(if volume.is_redundant() { Return::AsSink } else { Return::AsOnlyCopy });
+            return Ok(if volume.is_redundant() { Return::Sink } else { Return::OnlyCopy });
         };
         let is_last_replica = volume.is_replicated()
             && !volume.is_arbiter(position)
@@ -59,9 +59,9 @@ impl ReplicaSafety {
         let purpose = if is_last_replica { Purpose::OnlyCopy } else { Purpose::of_brick_in(volume) };
         admission::check(brick, &contents, purpose)?;
         Ok(match purpose {
-            Purpose::OnlyCopy if contents.origin == Origin::Superseded => Return::AsReinstated,
-            Purpose::OnlyCopy => Return::AsOnlyCopy,
-            _ => Return::AsSink,
+            Purpose::OnlyCopy if contents.origin == Origin::Superseded => Return::Reinstated,
+            Purpose::OnlyCopy => Return::OnlyCopy,
+            _ => Return::Sink,
         })
     }
 
