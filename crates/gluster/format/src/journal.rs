@@ -13,6 +13,9 @@ pub const DIRECTORY: &str = ".glusterfs/lockstep-journal";
 /// The file that exists while the journal is complete and no brick process has it open.
 pub const CLOSED: &str = "closed";
 
+/// A brick begins a new segment when one has this size. After a shorter one it has been restarted, or has failed to write.
+pub const SEGMENT_BYTES: u64 = 4 << 20;
+
 /// Ends with the format's version.
 pub const HEADER: &[u8; 8] = b"LSJRNL\0\x01";
 

@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use gluster_format::journal::{HEADER, Record, segment_name, segment_number};
+use gluster_format::journal::{HEADER, Record, SEGMENT_BYTES, segment_name, segment_number};
 
 /// How much is read at once.
 const PAGE_BYTES: u64 = 32 << 10;
@@ -58,6 +58,13 @@ fn list_segments(directory: &Path) -> io::Result<Vec<Position>> {
 pub fn flushed_s(directory: &Path) -> io::Result<Option<u64>> {
     let Some((newest, _)) = list_segments(directory)?.pop() else { return Ok(None) };
     Ok(Some(fs::metadata(directory.join(segment_name(newest)))?.mtime().try_into().unwrap_or(0)))
+}
+
+/// Whether one run of the brick has written all of the `segments` from the number `first` on.
+pub fn is_of_one_run(segments: &[Position], first: u64) -> bool {
+    let later = &segments[segments.partition_point(|(number, _)| *number < first)..];
+    later.first().is_some_and(|(number, _)| *number == first)
+        && later.iter().rev().skip(1).all(|(_, length)| *length >= SEGMENT_BYTES)
 }
 
 pub fn read_part(path: &Path, offset: u64, size: u64) -> io::Result<Vec<u8>> {

@@ -24,6 +24,7 @@ mod journal;
 mod mirror;
 mod patch;
 mod paths;
+mod replicas;
 mod replicator;
 mod source;
 mod stamp;

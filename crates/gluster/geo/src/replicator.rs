@@ -15,6 +15,7 @@ use crate::batch::Batch;
 use crate::cursors::{Cursors, successful};
 use crate::error::{During, Error, Failure, Step, Subject};
 use crate::mirror::Situation;
+use crate::replicas::Replicas;
 use crate::state::{Lineage, is_unguarded};
 use crate::watch::Watch;
 use crate::{
@@ -58,6 +59,7 @@ pub struct Work {
     surviving_serial: Option<u64>,
     /// The positions of the replicas that run again, but may still lack changes.
     unhealed: Vec<usize>,
+    replicas: Replicas,
 }
 
 impl Work {
@@ -92,6 +94,8 @@ pub struct Report {
     pub failures: usize,
     /// The path, step and error of one of them.
     pub failure: Option<String>,
+    /// The position of a brick that is out of reach, and may have changes that the other replicas lack.
+    pub missed_brick: Option<usize>,
     /// How many inodes this process has moved or copied to `.lockstep-geo-kept`.
     pub kept: u64,
 }
@@ -187,7 +191,8 @@ impl Replicator {
         let serials = layout.serials(&pages);
         let surviving_serial = layout.surviving_serial(&pages);
         let unhealed = layout.unhealed(&pages);
-        Ok(Some(Work { batch, pages, read_until_s, synced_s, serials, surviving_serial, unhealed }))
+        let replicas = Replicas::new(layout, &pages);
+        Ok(Some(Work { batch, pages, read_until_s, synced_s, serials, surviving_serial, unhealed, replicas }))
     }
 
     /// Acts on what an earlier process has stored in a cursor.
@@ -262,6 +267,9 @@ impl Replicator {
         let volumes = round.volumes;
         let was_crawling = self.backlog.is_crawling();
         let was_complete = self.stamper.complete_s().is_some();
+        if self.check_replicas(volumes, &work.replicas, work.synced_s) {
+            self.backlog.note_current_replicas();
+        }
         let situation = self.assess(round, &work).await?;
         // A round can take hours, and the report must not go on calling the secondary complete meanwhile.
         if !was_crawling && self.backlog.is_crawling() || was_complete && self.stamper.complete_s().is_none()
@@ -287,6 +295,8 @@ impl Replicator {
             return Err(fault_at(volumes, ROOT, error).await);
         }
         let continued = self.backlog.continue_work(context, work.read_until_s).await;
+        // The client may have lost the good replica during the round.
+        self.check_replicas(volumes, &work.replicas, work.synced_s);
         if let Some(since_s) = self.backlog.take_sign_of_loss() {
             self.stamper.note_damage(since_s);
         }
@@ -305,13 +315,22 @@ impl Replicator {
         }
         // A loss that has been noticed must not begin a comparison in every round.
         let unhealed = if situation.state.is_wary() { &[][..] } else { &work.unhealed };
-        self.advance_cursors(&work.pages, unhealed);
+        self.advance_cursors(&work.pages, &work.replicas, unhealed);
         match continued {
             Err(failure) => Err(Fault::Failed(volumes.explain(&failure).await)),
             Ok(()) if work.read_until_s.is_none() || self.backlog.can_go_on() => Ok(Pace::Busy),
             Ok(()) if was_idle && !has_changed && self.backlog.is_idle() => Ok(Pace::Idle),
             Ok(()) => Ok(Pace::Pausing),
         }
+    }
+
+    /// Returns whether the replicas within reach can vouch for their sets.
+    fn check_replicas(&mut self, volumes: Volumes<'_>, replicas: &Replicas, synced_s: u64) -> bool {
+        self.report.missed_brick = replicas.missed(volumes.primary.health());
+        if self.report.missed_brick.is_some() {
+            self.backlog.note_stale_replicas(synced_s);
+        }
+        self.report.missed_brick.is_none()
     }
 
     /// Finds the session's state, and begins a comparison if either volume has gone back in time.
@@ -371,15 +390,16 @@ impl Replicator {
     }
 
     /// Moves on past pages whose records have been applied, or are among the failures.
-    fn advance_cursors(&mut self, pages: &Pages, unhealed: &[usize]) {
-        for (position, read) in pages.iter().enumerate() {
+    fn advance_cursors(&mut self, pages: &Pages, replicas: &Replicas, unhealed: &[usize]) {
+        for (position, (read, is_current)) in pages.iter().zip(replicas.are_current()).enumerate() {
             let Ok(read) = read else {
                 self.cursors.note_unread(position);
                 continue;
             };
             // A brick that is down may have lost records of any time since it was last read.
-            let is_current = read.is_running && self.backlog.is_settled() && read.page.backlog_bytes == 0;
-            let mut cursor = self.cursor_after(&read.page, is_current.then_some(read.page.read_until_s));
+            let is_synced = read.is_running && self.backlog.is_settled() && read.page.backlog_bytes == 0;
+            let mut cursor = self.cursor_after(&read.page, is_synced.then_some(read.page.read_until_s));
+            cursor.is_current = is_current;
             cursor.was_down = !read.is_running || unhealed.contains(&position);
             if !cursor.was_down {
                 cursor.serial = self.stamper.serial().or(cursor.serial);

@@ -46,6 +46,9 @@ pub struct Cursor {
     /// The brick did not run in the last round, or has not been healed since, so `serial` is that of the last changes that it has.
     #[serde(default)]
     pub(crate) was_down: bool,
+    /// The other bricks of the set have been seen to have nothing that this one lacks, and it has run ever since.
+    #[serde(default)]
+    pub(crate) is_current: bool,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -89,10 +92,12 @@ impl Page {
     /// # Errors
     /// If the brick's disk fails.
     pub fn of_journal(segments: &dyn Segments, from: Option<Cursor>, now_s: u64) -> io::Result<Self> {
-        let newest = segments.list()?.last().map(|(number, _)| *number);
+        let all = segments.list()?;
+        let newest = all.last().map(|(number, _)| *number);
         let mut records = Vec::from_iter(from.is_none().then_some(Record::Gap));
         let mut next =
             from.unwrap_or_else(|| Cursor { journal: (newest.unwrap_or(0), 0), ..Cursor::new(now_s) });
+        next.is_current &= journal::is_of_one_run(&all, next.journal.0);
         let backlog_bytes;
         (next.journal, backlog_bytes) = journal::read(segments, next.journal, &mut records)?;
         let read_until_s = now_s.saturating_sub(FLUSH_DELAY_S);
@@ -193,6 +198,8 @@ impl Source<'_> {
         let progress =
             changelog::read(self.brick, page.next.changelog, self.runs_glusterfs, &mut page.records)?;
         page.next.changelog = progress.next;
+        // Only the journal shows a restart.
+        page.next.is_current &= !self.runs_glusterfs;
         if page.is_first() {
             page.earlier_synced_s = self.mark("entry_stime");
         }
@@ -267,7 +274,7 @@ impl Source<'_> {
 
 #[cfg(test)]
 mod tests {
-    use gluster_format::journal::HEADER;
+    use gluster_format::journal::{HEADER, SEGMENT_BYTES};
 
     use super::*;
 
@@ -315,6 +322,20 @@ mod tests {
         assert_eq!(drain(&source(brick)), [Record::Gap, many[0].clone()]);
         assert_eq!(drain(&source(brick)), []);
         assert_eq!(brick.join(DIRECTORY).list().unwrap().len(), 1);
+    }
+
+    #[test]
+    fn a_brick_is_no_longer_known_to_be_current_after_a_restart() {
+        let brick = tempfile::tempdir().unwrap();
+        let brick = brick.path();
+        write_segment(brick, 0, &[], b"");
+        let cursor = Cursor { is_current: true, ..source(brick).read(None, 1000).unwrap().next };
+        let is_current = || source(brick).read(Some(cursor.clone()), 1000).unwrap().next.is_current;
+        assert!(is_current());
+        write_segment(brick, 1, &[], b"");
+        assert!(!is_current());
+        write_segment(brick, 0, &[], &vec![b'G'; SEGMENT_BYTES as usize]);
+        assert!(is_current(), "the first segment was full");
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! The files of a journal.
 
-use gluster_format::journal::{CLOSED, DIRECTORY, HEADER, Record, segment_name, segment_number};
+use gluster_format::journal::{
+    CLOSED, DIRECTORY, HEADER, Record, SEGMENT_BYTES, segment_name, segment_number,
+};
 use rustix::fs::{AtFlags, Mode, OFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT};
 use rustix::io::{Errno, Result};
 
 use crate::disk::{Fd, SyncScope};
-
-const SEGMENT_BYTES: u64 = 4 << 20;
 
 /// Older segments are removed even if they have not been read.
 const SEGMENTS_MAX: u64 = 64;

@@ -37,6 +37,19 @@ impl<'a> Health<'a> {
         own.all(|it| it.is_served_by(is_left))
     }
 
+    /// Whether each brick of subvolume `at` is responsive, in the order of the volfile.
+    pub fn responsive_bricks(self, at: usize) -> Vec<bool> {
+        let numbers = self.subvolumes.get(at).map(Subvolume::brick_numbers).unwrap_or_default();
+        numbers.into_iter().map(|brick| self.transport.is_responsive(brick)).collect()
+    }
+
+    /// Whether subvolume `at` would be available with only some of its bricks, given in the order of the volfile.
+    pub fn could_serve(self, at: usize, is_usable: &[bool]) -> bool {
+        let Some(subvolume) = self.subvolumes.get(at) else { return false };
+        let numbers = subvolume.brick_numbers();
+        subvolume.is_served_by(|brick| numbers.iter().zip(is_usable).any(|(own, is)| *own == brick && *is))
+    }
+
     /// Whether a subvolume that `remove-brick` is emptying has lost its quorum.
     pub fn has_lost_decommissioned(self) -> bool {
         let mut all = self.subvolumes.iter().zip(self.is_decommissioned);

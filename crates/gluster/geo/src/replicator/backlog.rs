@@ -53,6 +53,8 @@ pub struct Backlog {
     has_completed_comparison: bool,
     /// A comparison has begun because the secondary lacks a file. It suspects the files since this time.
     sign_of_loss: Option<u64>,
+    /// Since this time the session may have read stale replicas, so only a comparison can make the secondary complete.
+    stale_since_s: Option<u64>,
 }
 
 fn at(gfid: Gfid) -> impl Fn(Error) -> Failure {
@@ -79,6 +81,7 @@ impl Backlog {
     /// Whether the volumes differ only by records that have yet to be read.
     pub fn is_settled(&self) -> bool {
         self.scan.is_none()
+            && self.stale_since_s.is_none()
             && self.failures() == 0
             && !self.doubts.has_names()
             && self.memory.rewrites.is_empty()
@@ -96,7 +99,10 @@ impl Backlog {
 
     /// The time up to which the secondary is complete, if all records before `read_until_s` have been applied.
     pub fn complete_s(&mut self, read_until_s: u64) -> Option<u64> {
-        let is_blocked = self.scan.is_some() || self.failures() > 0 || self.stranded_s.is_some();
+        let is_blocked = self.scan.is_some()
+            || self.failures() > 0
+            || self.stranded_s.is_some()
+            || self.stale_since_s.is_some();
         if is_blocked { None } else { self.memory.rewrites.limit(self.doubts.limit(read_until_s)?) }
     }
 
@@ -134,6 +140,18 @@ impl Backlog {
             Some(Scan { crawl: Crawl::of(vec![ROOT]), comparison: Some(comparison), needs_marks: true });
         self.memory.forget_secondary();
         self.mark = UnsyncedMark::default();
+    }
+
+    /// The replicas within reach may lack changes, perhaps all since `since_s`.
+    pub fn note_stale_replicas(&mut self, since_s: u64) {
+        self.stale_since_s.get_or_insert(since_s);
+    }
+
+    /// The replicas within reach have all changes. Records that were applied from stale ones have had no effect.
+    pub fn note_current_replicas(&mut self) {
+        if let Some(since_s) = self.stale_since_s.take() {
+            self.begin_comparison(Some(since_s));
+        }
     }
 
     pub fn note_gap(&mut self) {

@@ -189,7 +189,7 @@ impl GeoParticipant {
             page.has_journal || running != Some(Implementation::Lockstep),
             "it keeps no journal: its disk is full, or it runs an earlier release"
         );
-        let has_pending_heals = heal_index(Path::new(path)).is_ok_and(|mut inodes| inodes.next().is_some());
+        let has_pending_heals = !heal_index(Path::new(path)).is_ok_and(|mut inodes| inodes.next().is_none());
         Ok(BrickPage { page, is_running: running.is_some(), has_pending_heals })
     }
 

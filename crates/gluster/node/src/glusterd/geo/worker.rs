@@ -178,9 +178,19 @@ impl Worker {
         outcome.map_err(|fault| link.check_available().err().unwrap_or_else(|| fault.into()))
     }
 
+    fn explain_missed(&self, position: usize) -> Option<String> {
+        let pool = self.supervisor.local.pool();
+        let brick = pool.volume(&self.session.primary).ok()?.bricks.get(position)?;
+        Some(format!(
+            "brick {brick} is out of reach, and may have changes that the other replicas lack. Copying goes on, but no \
+             checkpoint completes until the brick is back or has been replaced"
+        ))
+    }
+
     /// Copies the replicator's report into the progress.
     fn update_progress(&mut self) {
         let report = self.replicator.report();
+        let missed = report.missed_brick.and_then(|position| self.explain_missed(position));
         let progress = &mut self.progress;
         if report.kept > progress.kept {
             tracing::warn!(
@@ -194,7 +204,7 @@ impl Worker {
         progress.backlog_bytes = report.backlog_bytes;
         progress.is_comparing = report.is_comparing;
         progress.failures = report.failures as u64;
-        progress.failure = report.failure;
+        progress.failure = missed.or(report.failure);
         progress.synced_s = report.complete_s;
         self.last_complete_s = report.complete_s.or(self.last_complete_s);
         if let Some(since_s) = self.last_complete_s.or(report.resumed_s) {
