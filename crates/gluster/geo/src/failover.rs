@@ -83,6 +83,8 @@ pub async fn complete_files(
         watch: &Watch::new(round, claim),
         outcome: Default::default(),
         touched: Default::default(),
+        has_kept: Default::default(),
+        file_locks: Default::default(),
     };
     let is_untouched = |patch: &Patch| match claim {
         Some(claim) => claim == patch.claim && stamps.is_watched && stamps.foreign_write_s.is_none(),

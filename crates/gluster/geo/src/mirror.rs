@@ -8,6 +8,8 @@ mod comparison;
 mod contents;
 mod differences;
 mod inodes;
+mod kept;
+mod listing;
 mod metadata;
 mod names;
 mod overwriting;
@@ -17,6 +19,7 @@ mod removal;
 mod replacement;
 mod rewrites;
 mod shards;
+mod versions;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +41,7 @@ use names::Postponed;
 use partial_copies::PartialCopies;
 use patching::PatchAttempts;
 use rewrites::Rewrites;
+use versions::FileLocks;
 
 /// A session's settings.
 #[derive(Clone, Copy, Debug)]
@@ -143,6 +147,9 @@ pub struct Mirror<'a> {
     pub outcome: RefCell<Outcome>,
     /// The inodes whose attributes and contents must be looked at next.
     pub touched: RefCell<BTreeSet<Gfid>>,
+    /// Whether the secondary has a `.lockstep-geo-kept`, once that is known.
+    pub has_kept: Cell<Option<bool>>,
+    pub file_locks: FileLocks,
 }
 
 type Inodes = BTreeMap<Gfid, Vec<Range<u64>>>;

@@ -134,6 +134,14 @@ impl Disk {
         self.lock().journal.len()
     }
 
+    /// Another disk with the same contents, all of which are synced.
+    pub fn duplicate(&self) -> Self {
+        let journal = self.lock().journal.clone();
+        let mut copy = Recording { committed: journal.len(), journal, ..Recording::default() };
+        copy.replay();
+        Self(Arc::new(Mutex::new(copy)))
+    }
+
     /// Discards all but the first `changes` modifications, as if the process had been killed at that point.
     pub fn rewind(&self, changes: usize) {
         let mut disk = self.lock();

@@ -2,6 +2,7 @@
 
 mod comparison;
 mod disasters;
+mod kept;
 mod overwriting;
 
 use std::io;

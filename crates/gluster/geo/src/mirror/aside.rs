@@ -38,7 +38,10 @@ impl Mirror<'_> {
                 self.memory.has_parked.set(true);
                 PARKED
             }
-            Aside::Kept => KEPT,
+            Aside::Kept => {
+                self.has_kept.set(Some(true));
+                KEPT
+            }
         };
         let root = self.volumes.secondary.root(&Caller::default()).await?;
         self.private_directory(&root, name).await
@@ -97,6 +100,15 @@ impl Mirror<'_> {
         let directory = paths_of(self.volumes.secondary, parent).await.ok().and_then(|mut paths| paths.pop());
         let path = directory.map(|names| [names, vec![name.to_vec()]].concat());
         self.note_kept_from(kept, path.as_deref()).await;
+    }
+
+    /// The copy is safe without it.
+    pub(super) async fn copy_former_path(&self, kept: &Inode, copy: &Inode) {
+        let secondary = self.volumes.secondary;
+        let caller = &Caller::default();
+        if let Ok(path) = secondary.stored_xattr(caller, kept, FORMER_PATH).await {
+            let _ = secondary.copy_xattr(caller, copy, FORMER_PATH, Some(&path)).await;
+        }
     }
 
     pub(super) async fn note_kept_from(&self, kept: &Inode, path: Option<&[Vec<u8>]>) {

@@ -22,9 +22,9 @@ use crate::volumes::Found;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Mirrored {
     Equal,
-    /// The primary no longer has the inode.
+    /// The primary no longer has the inode, or both volumes keep it for themselves.
     Gone,
-    /// The secondary lacks the inode. It is copied whole when it gets a name.
+    /// The secondary lacks the inode, or has it only as a kept directory. It is copied whole when it gets a name.
     Missing,
     /// A program is rewriting the file, and the secondary keeps its old version meanwhile.
     Waiting,
@@ -69,6 +69,9 @@ impl<'a> Mirror<'a> {
         // The file may be deleted while its contents are copied, and can then be read only through a descriptor.
         let xattrs = self.xattrs(volumes.primary, &inode, &model).await.during(Step::ReadPrimary)?;
         let original = Original { volume: volumes.primary, inode, attributes: model, xattrs };
+        if let Some(mirrored) = Box::pin(self.protect_inode(&original, &copy)).await? {
+            return Ok(Progress::Done(mirrored));
+        }
         if is_file(&original.attributes) {
             return Box::pin(self.mirror_file(original, copy, ranges)).await;
         }
@@ -125,7 +128,7 @@ impl<'a> Mirror<'a> {
     }
 
     /// The parts of the copy that may differ.
-    fn changes(&self, model: &Iatt, found: &Iatt, recorded: &[Range<u64>]) -> Changes {
+    pub(super) fn changes(&self, model: &Iatt, found: &Iatt, recorded: &[Range<u64>]) -> Changes {
         let rest = match self.memory.partial_copies.offset(model.gfid) {
             Some(resumed) => resumed.min(found.size),
             None if self.has_unknown_contents(model, found) => 0,

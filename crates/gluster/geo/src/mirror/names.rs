@@ -102,7 +102,17 @@ impl Mirror<'_> {
     pub(super) async fn add_names(&self, entries: &BTreeSet<Entry>, postponed: &mut Postponed) -> Result<()> {
         let mut additions = Additions::default();
         let names = self.find_parents(entries).await?;
-        let examine = async |name: &Name| self.meanings(&name.parent, &name.entry.1).await;
+        let examine = async |Name { parent, entry: (directory, name) }: &Name| {
+            let meanings = self.meanings(parent, name).await?;
+            let [wanted, present] = meanings.gfids();
+            if *directory == shard::DIRECTORY
+                && wanted != present
+                && let Some(file) = shard::base_of(name)
+            {
+                Box::pin(self.protect_shard_name(file, wanted.is_some())).await?;
+            }
+            Ok(meanings)
+        };
         for (name, meanings) in self.each(names, examine).await? {
             match meanings {
                 Ok(meanings) => self.sort(name, meanings, &mut additions, postponed),
@@ -208,7 +218,11 @@ impl Mirror<'_> {
             self.outcome.borrow_mut().has_met_private = true;
         }
         let find = async |gfid: &Gfid| {
-            Ok([volumes.find(volumes.primary, *gfid).await?, volumes.find(volumes.secondary, *gfid).await?])
+            let original = volumes.find(volumes.primary, *gfid).await?;
+            match volumes.find(volumes.secondary, *gfid).await? {
+                Some(copy) if original.is_some() && self.is_kept(&copy).await? => Ok([original, None]),
+                copy => Ok([original, copy]),
+            }
         };
         let gfids: BTreeSet<Gfid> = public.iter().map(|(parent, _)| *parent).collect();
         let mut parents = BTreeMap::new();
@@ -304,6 +318,7 @@ impl Mirror<'_> {
             self.evict(&parent.secondary, name, old, occasion, proof).await?;
         }
         let Some((original, model)) = &meanings.wanted else { return Ok(()) };
+        Box::pin(self.release(model.gfid)).await?;
         self.install(&parent.secondary, name, original, model).await.during(Step::Create)?;
         if original.is_directory() {
             self.outcome.borrow_mut().placed.push(model.gfid);

@@ -20,8 +20,7 @@ use super::metadata::{ctime, is_file, mtime, permissions};
 use crate::State;
 use crate::decision::{ContentsVerdict, Version, contents_verdict};
 use crate::error::{During, Result, Step};
-use crate::paths::{Location, paths_of};
-use crate::volumes::Found;
+use crate::paths::Location;
 
 /// A file up to this size gets a stand-in for any change.
 const SMALL_BYTES: u64 = 1 << 20;
@@ -56,7 +55,7 @@ impl Mirror<'_> {
         self.situation.is_unguarded && is_file(found) && permissions(found) != 0 && was_last_written(found)
     }
 
-    fn version(&self, model: &Iatt, found: &Iatt) -> Version {
+    pub(super) fn version(&self, model: &Iatt, found: &Iatt) -> Version {
         if self.is_unaccounted(found) {
             return Version::Unaccounted;
         }
@@ -131,7 +130,7 @@ impl Mirror<'_> {
             return Ok(Cover::Needless);
         }
         if is_kept {
-            self.keep_version(copy).await.during(Step::KeepVersion)?;
+            Box::pin(self.keep_version(copy)).await.during(Step::KeepVersion)?;
         }
         self.witness(found.gfid, is_kept);
         let Some(stand_in) = stand_in else {
@@ -152,40 +151,30 @@ impl Mirror<'_> {
         original: &Original<'_>,
         parking: &Inode,
     ) -> Result<(Arc<Inode>, Vec<u8>)> {
-        let secondary = self.volumes.secondary;
-        let caller = &Caller::default();
         let name =
             [uuid::Uuid::from_bytes(original.attributes.gfid).to_string().as_bytes(), b".copy"].concat();
-        if let Some((earlier, _)) = self.volumes.lookup(secondary, parking, &name).await? {
+        Ok((self.duplicate_as(original, parking, &name).await?, name))
+    }
+
+    /// Replaces what an earlier attempt has left under the name.
+    pub(super) async fn duplicate_as(
+        &self,
+        original: &Original<'_>,
+        parent: &Inode,
+        name: &[u8],
+    ) -> Result<Arc<Inode>> {
+        let secondary = self.volumes.secondary;
+        let caller = &Caller::default();
+        if let Some((earlier, _)) = self.volumes.lookup(secondary, parent, name).await? {
             self.note_lost_shards(&earlier).await?;
-            secondary.unlink(caller, parking, &name).await?;
+            secondary.unlink(caller, parent, name).await?;
         }
         let empty =
-            secondary.mknod(caller, parking, &name, 0, (FileType::RegularFile.as_raw_mode(), 0)).await?;
+            secondary.mknod(caller, parent, name, 0, (FileType::RegularFile.as_raw_mode(), 0)).await?;
         self.witness(empty.0.gfid, false);
         self.write_file(original, &empty, Some(&Changes::starting_at(0))).await?;
         self.memory.partial_copies.forget(empty.0.gfid);
-        Ok((empty.0, name))
-    }
-
-    async fn keep_version(&self, (inode, found): &Found) -> Result<()> {
-        let secondary = self.volumes.secondary;
-        let mut xattrs = self.xattrs(secondary, inode, found).await?;
-        // Shards go by their file's gfid, so the copy has none.
-        xattrs.retain(|name, _| name != shard::BLOCK_SIZE.as_bytes() && name != shard::FILE_SIZE.as_bytes());
-        let version =
-            Original { volume: secondary, inode: Arc::clone(inode), attributes: found.clone(), xattrs };
-        let paths = paths_of(secondary, inode).await?;
-        let path = paths.first().map(Vec::as_slice);
-        let name = path.and_then(<[_]>::last).map_or(&[][..], Vec::as_slice);
-
-        let parking = self.aside_directory(Aside::Parked).await?;
-        let (duplicate, parked_name) = self.duplicate(&version, &parking).await?;
-        let kept = self.aside_directory(Aside::Kept).await?;
-        let kept_name = aside_name(duplicate.gfid, name);
-        secondary.rename(&Caller::default(), (&parking, &parked_name), (&kept, &kept_name)).await?;
-        self.note_kept_from(&duplicate, path).await;
-        Ok(secondary.sync_directory(&kept).await?)
+        Ok(empty.0)
     }
 
     /// Returns `None` if the file has no name that a stand-in could hold.

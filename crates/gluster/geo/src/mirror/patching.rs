@@ -6,7 +6,7 @@ use std::hash::{Hash, Hasher};
 use std::ops::Range;
 
 use gluster_client::Errno;
-use gluster_format::{Gfid, shard};
+use gluster_format::Gfid;
 use uuid::Uuid;
 use xxhash_rust::xxh64::Xxh64;
 
@@ -19,7 +19,6 @@ use super::overwriting::was_last_written;
 use crate::batch::add_range;
 use crate::error::{During, Result, Step};
 use crate::patch::{PATCHES, Patch, Patches, Piece, name_prefix};
-use crate::paths::paths_of;
 
 /// A file that changes under more failed attempts than this is never at rest, so no patch could hold a version of it.
 const RESTARTS_MAX: u32 = 2;
@@ -102,15 +101,8 @@ impl Mirror<'_> {
     /// The file of which this inode is a piece.
     pub(super) async fn file_of(&self, update: &Update<'_>) -> Result<Gfid> {
         let inode = &update.copy.0;
-        if !self.options.has_shards {
-            return Ok(inode.gfid);
-        }
-        let paths = paths_of(self.volumes.secondary, inode).await.during(Step::ReadSecondary)?;
-        let base = paths.iter().find_map(|path| match &path[..] {
-            [directory, name] if directory == b".shard" => shard::base_of(name),
-            _ => None,
-        });
-        Ok(base.unwrap_or(inode.gfid))
+        let bases = self.files_of_shard(inode).await.during(Step::ReadSecondary)?;
+        Ok(bases.first().map_or(inode.gfid, |(base, _)| *base))
     }
 
     /// Brings all pieces of one file up to date.

@@ -4,7 +4,7 @@
 //! copied again.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gluster_client::{Errno, Inode};
@@ -16,6 +16,7 @@ use rustix::fs::FileType;
 use super::aside::Aside;
 use super::metadata::{ctime, mtime};
 use super::names::Pair;
+use super::shards::shard_index;
 use super::{Mirror, Origin};
 use crate::batch::Entry;
 use crate::decision::{Elsewhere, NameCase, NameVerdict, Occasion, Proof};
@@ -24,18 +25,8 @@ use crate::patch::{PATCHES, Patches};
 use crate::paths::{KEPT, Location, PARKED, paths_of};
 use crate::volumes::Found;
 
-/// How many names of one directory are held in memory.
-const PART: usize = 1024;
-
 fn is_directory(found: &Iatt) -> bool {
     FileType::from_raw_mode(found.mode).is_dir()
-}
-
-/// The first names of a directory.
-#[derive(Default)]
-struct Part {
-    files: BTreeMap<Gfid, Vec<Vec<u8>>>,
-    subdirectories: Vec<Vec<u8>>,
 }
 
 /// What has stayed in `.lockstep-geo-moving` although no record is outstanding.
@@ -57,13 +48,14 @@ impl Mirror<'_> {
         if parent.primary.gfid == shard::DIRECTORY
             && let Some(base) = shard::base_of(name)
         {
+            if self.is_witnessed(found.gfid) {
+                return Ok(Proof::Recorded);
+            }
             // A shard goes with its file or by a truncation. The times of `/.shard` show neither.
             let Some((file, model)) = self.volumes.describe(self.volumes.primary, base).await? else {
                 return Ok(Proof::Recorded);
             };
-            let index =
-                name.rsplit(|byte| *byte == b'.').next().and_then(|it| str::from_utf8(it).ok()?.parse().ok());
-            if index > Some(self.shard_count(self.volumes.primary, &file).await?) {
+            if shard_index(name) > Some(self.shard_count(self.volumes.primary, &file).await?) {
                 return Ok(Proof::Recorded);
             }
             let has_changed = comparison.is_suspect(&model, self.options.clock_skew_s);
@@ -134,6 +126,9 @@ impl Mirror<'_> {
                 self.move_aside(Aside::Parked, parent, name, found.gfid).await.during(Step::SetAside)
             }
             NameVerdict::Keep => {
+                if inode.is_directory() {
+                    Box::pin(self.park_shared(inode)).await.during(Step::SetAside)?;
+                }
                 self.move_aside(Aside::Kept, parent, name, found.gfid).await.during(Step::SetAside)?;
                 self.note_kept(inode, parent, name).await;
                 Ok(())
@@ -186,53 +181,6 @@ impl Mirror<'_> {
         };
         while self.visit(inode, evict).await? {}
         Ok(secondary.rmdir(caller, parent, name).await?)
-    }
-
-    async fn list_part(&self, directory: &Arc<Inode>) -> Result<Part, Errno> {
-        let secondary = self.volumes.secondary;
-        let listing = secondary.open_dir(Arc::clone(directory))?;
-        let mut part = Part::default();
-        let mut count = 0;
-        let mut has_more = Ok(true);
-        while has_more == Ok(true) && count < PART {
-            has_more = secondary
-                .read_dir(&Caller::default(), &listing, count as u64, |_, entry| {
-                    count += 1;
-                    if entry.kind != FileType::Directory.as_raw_mode() >> 12 {
-                        part.files.entry(entry.attributes.gfid).or_default().push(entry.name.clone());
-                    } else if !matches!(&entry.name[..], b"." | b"..") {
-                        part.subdirectories.push(entry.name.clone());
-                    }
-                    true
-                })
-                .await;
-        }
-        secondary.close_dir(&listing).await;
-        has_more.map(|_| part)
-    }
-
-    /// Passes the first names of a directory to `job`: different files side by side, directories in turn. Returns
-    /// whether `job` has returned true for any.
-    async fn visit(
-        &self,
-        directory: &Arc<Inode>,
-        job: impl AsyncFn(&Vec<u8>, Found) -> Result<bool>,
-    ) -> Result<bool> {
-        let in_turn = async |names: &Vec<Vec<u8>>| {
-            let mut is_any = false;
-            for name in names {
-                if let Some(found) = self.volumes.lookup(self.volumes.secondary, directory, name).await? {
-                    is_any |= job(name, found).await?;
-                }
-            }
-            Ok(is_any)
-        };
-        let Part { files, subdirectories } = self.list_part(directory).await?;
-        let mut is_any = false;
-        for (_, outcome) in self.each(files.into_values(), &in_turn).await? {
-            is_any |= outcome?;
-        }
-        Ok(in_turn(&subdirectories).await? || is_any)
     }
 
     /// Removes the parked inodes that have got their new names or have been deleted. With `is_settled`, nothing has

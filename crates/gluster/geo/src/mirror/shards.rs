@@ -3,6 +3,7 @@
 //! A truncation deletes shards, and no patch can bring those back. So a stand-in with the *old* version holds the name: a
 //! copy of the base with links to the shards. The file gets its name back like any new one, once it is whole.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -12,13 +13,14 @@ use gluster_format::{Gfid, shard};
 use uuid::Uuid;
 
 use super::aside::Aside;
-use super::contents::Original;
 use super::metadata::{Xattrs, is_file, permissions};
 use super::names::Postponed;
 use super::rewrites::has_been_emptied;
 use super::{Inodes, Mirror, Origin};
 use crate::batch::Entry;
 use crate::error::{During, Result, Step};
+use crate::paths::{Path, paths_of};
+use crate::volumes::Found;
 
 /// Further shards of one file arrive through their own records.
 const SHARDS_MAX: u64 = 1 << 16;
@@ -34,11 +36,62 @@ pub(super) fn whole_size(xattrs: &Xattrs) -> Option<u64> {
 
 /// The names of a file's first shards.
 pub(super) fn shard_names(base: Gfid, count: u64) -> impl Iterator<Item = Entry> {
-    let base = Uuid::from_bytes(base);
-    (1..=count.min(SHARDS_MAX)).map(move |index| (shard::DIRECTORY, format!("{base}.{index}").into_bytes()))
+    (1..=count.min(SHARDS_MAX)).map(move |index| (shard::DIRECTORY, shard_name(base, index)))
+}
+
+pub(super) fn shard_name(base: Gfid, index: u64) -> Vec<u8> {
+    format!("{}.{index}", Uuid::from_bytes(base)).into_bytes()
+}
+
+pub(super) fn shard_index(name: &[u8]) -> Option<u64> {
+    str::from_utf8(name.rsplit(|byte| *byte == b'.').next()?).ok()?.parse().ok()
 }
 
 impl Mirror<'_> {
+    /// The files of which an inode of the secondary is a shard, each with its index there. A stand-in shares its shards.
+    pub(super) async fn files_of_shard(&self, inode: &Inode) -> Result<Vec<(Gfid, u64)>, Errno> {
+        if !self.options.has_shards {
+            return Ok(Vec::new());
+        }
+        let paths =
+            self.volumes.if_present(paths_of(self.volumes.secondary, inode)).await?.unwrap_or_default();
+        let place = |path: &Path| match &path[..] {
+            [directory, name] if directory == b".shard" => shard::base_of(name).zip(shard_index(name)),
+            _ => None,
+        };
+        Ok(paths.iter().filter_map(place).collect())
+    }
+
+    /// All shards that a file has on the secondary, each with its index.
+    pub(super) async fn shards_of(&self, file: &Inode) -> Result<Vec<(u64, Found)>> {
+        let volumes = self.volumes;
+        let Some(directory) = volumes.find(volumes.secondary, shard::DIRECTORY).await? else {
+            return Ok(Vec::new());
+        };
+        let count = self.shard_count(volumes.secondary, file).await?;
+        let shards = RefCell::new(Vec::new());
+        let note = async |name: &Vec<u8>, found: Found| {
+            let index =
+                shard_index(name).filter(|index| *index <= count && shard::base_of(name) == Some(file.gfid));
+            shards.borrow_mut().extend(index.map(|index| (index, found)));
+            Ok(())
+        };
+        // A sparse file can have any size, so its possible names cannot all be tried.
+        if count > SHARDS_MAX {
+            Box::pin(self.visit_all(&directory, note)).await?;
+        } else {
+            let look_up =
+                async |(_, name): &Entry| match volumes.lookup(volumes.secondary, &directory, name).await? {
+                    Some(found) => note(name, found).await,
+                    None => Ok(()),
+                };
+            for (_, noted) in self.each(shard_names(file.gfid, count), look_up).await? {
+                noted?;
+            }
+        }
+        Ok(shards.into_inner())
+    }
+
     /// The number of shards that a file can have beside its base.
     pub(super) async fn shard_count(&self, volume: &FileSystem, file: &Inode) -> Result<u64, Errno> {
         if !self.options.has_shards {
@@ -89,8 +142,7 @@ impl Mirror<'_> {
         let Some(stand_in) = self.plan_stand_in(&original).await? else { return Ok(false) };
         let Some(directory) = volumes.find(secondary, shard::DIRECTORY).await? else { return Ok(false) };
 
-        let xattrs = self.xattrs(secondary, &inode, &found).await?;
-        let old = Original { volume: secondary, inode: Arc::clone(&inode), attributes: found, xattrs };
+        let old = self.as_original(&(Arc::clone(&inode), found)).await?;
         let parking = self.aside_directory(Aside::Parked).await?;
         let (duplicate, parked_name) = self.duplicate(&old, &parking).await?;
         let link = async |((_, name), (_, new_name)): &(Entry, Entry)| {

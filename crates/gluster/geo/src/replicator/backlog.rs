@@ -331,6 +331,8 @@ impl Backlog {
             watch: context.watch,
             outcome: Default::default(),
             touched: Default::default(),
+            has_kept: Default::default(),
+            file_locks: Default::default(),
         }
     }
 

@@ -12,7 +12,7 @@ pub const ROOT: Ino = 0;
 pub type Name = (Ino, Vec<u8>);
 
 /// The effect of one successful system call on a simulated disk.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Change {
     /// Creates an inode in the simulated file system, with the next unused inode number. `data` is the target
     /// if it is a symbolic link.

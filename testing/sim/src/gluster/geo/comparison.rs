@@ -9,7 +9,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
 use gluster_geo::Pace;
 
-use super::{Session, Site};
+use super::{Session, Site, kept};
 use crate::gluster::MS;
 use crate::gluster::history::{Id, id};
 use crate::gluster::mount::Mount;
@@ -20,13 +20,13 @@ use crate::gluster::xattrs::Attribute;
 const ROUNDS_MAX: usize = 80;
 const FILE_BYTES_MAX: u32 = 1 << 16;
 
-const KEPT: &str = "/.lockstep-geo-kept";
+pub const KEPT: &str = "/.lockstep-geo-kept";
 const PARKED: &str = "/.lockstep-geo-moving";
 const SHARDS: &str = "/.shard";
 
 #[derive(Debug, Eq, PartialEq)]
 pub struct Description {
-    inode: Id,
+    pub inode: Id,
     mode: u32,
     xattrs: Vec<(Vec<u8>, Vec<u8>)>,
     pub contents: Vec<u8>,
@@ -157,6 +157,7 @@ pub async fn check_arrival(session: &mut Session<'_>) -> Option<Tree> {
     let secondary = tree(&session.secondary).await.expect("the secondary is at rest");
     assert_equal(&primary, &secondary, "at rest");
     assert!(!secondary.contains_key(PARKED), "inodes stay parked: {:?}", secondary.keys());
+    kept::assert_apart(&secondary);
     session.store_cursors();
     is_readable.then_some(secondary)
 }

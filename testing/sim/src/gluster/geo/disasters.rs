@@ -13,7 +13,7 @@ use rustix::fs::FileType;
 use uuid::Uuid;
 
 use super::comparison::{Tree, check_arrival, tree};
-use super::{APPLICATION_PID, Records, Session, Site, overwriting};
+use super::{APPLICATION_PID, Records, Session, Site, kept, overwriting};
 use crate::gluster::MS;
 use crate::gluster::disk::Disk;
 use crate::gluster::mount::Mount;
@@ -104,6 +104,10 @@ async fn fail_over_and_back(mount: &Mount) {
     assert_eq!(session(mount, Site::Near).round().await, Err(Fault::Written));
     assert_eq!(tree(&far).await, before, "a session that has halted changes the secondary");
 
+    kept::overwrite_part(mount, Site::Far, 0, b"far").await;
+    let unsent = kept::overwrite_part(mount, Site::Near, 20, b"an unsent end").await;
+    kept::archive(mount, &NAMES[..2]).await;
+
     let near = Site::Near.open(mount);
     let [of_primary, of_secondary] =
         Volumes { primary: &far, secondary: &near }.stamps().await.expect("both volumes are up");
@@ -121,6 +125,17 @@ async fn fail_over_and_back(mount: &Mount) {
     for name in NAMES {
         assert_survives(&returned, &version(name, 2), Disaster::Failover);
     }
+    kept::assert_kept_whole(mount, Site::Near, &unsent).await;
+}
+
+/// Makes changes that a restore of the primary takes back. Returns the version of the file that is changed in part.
+async fn change_after_snapshot(mount: &Mount) -> Vec<u8> {
+    let near = Site::Near.open(mount);
+    for name in ["archived", "late"] {
+        publish(&near, name, 1, false).await;
+    }
+    kept::archive(mount, &["archived"]).await;
+    kept::overwrite_part(mount, Site::Near, 20, b"a later end").await
 }
 
 impl Runner {
@@ -140,6 +155,21 @@ impl Runner {
             world.start_brick(brick);
         }
         self.wait(2 * self.shape.outage + 20 * MS);
+    }
+
+    /// The primary gets back the inodes that the secondary has kept.
+    fn undo_restore(&mut self, former_disks: &[Disk]) {
+        let before = self.on_session("what is kept", async |mount| kept::versions(mount, Site::Far).await);
+        self.swap_disks(Site::Near.bricks(&self.shape), |brick, disk, records| {
+            *disk = former_disks[brick].clone();
+            *records = Records::default();
+        });
+        self.on_session("the undoing of the restore", async move |mount| {
+            publish(&Site::Near.open(mount), "late", 2, true).await;
+            arrive(mount, Site::Near).await;
+            let after = kept::versions(mount, Site::Far).await;
+            assert!(before.is_subset(&after), "kept files have changed from {before:?} to {after:?}");
+        });
     }
 
     pub(super) fn survive_disaster(&mut self) {
@@ -165,6 +195,7 @@ impl Runner {
         let snapshot: Vec<usize> =
             self.world.lock().servers.iter().map(|server| server.disk.changes()).collect();
         let mut copied = self.on_session("the second versions", interrupt_transfer);
+        let mut undone = None;
         match disaster {
             Failover => return self.on_session("the failback", fail_over_and_back),
             LostDisk(site) => {
@@ -177,8 +208,15 @@ impl Runner {
                 });
             }
             Restore(site) => {
+                let version = self.on_session("changes after the snapshot", change_after_snapshot);
                 copied = self
                     .on_session("the rest of the transfer", async |mount| arrive(mount, Site::Near).await);
+                if site == Site::Near {
+                    let world = self.world.lock();
+                    let disks: Vec<Disk> =
+                        world.servers.iter().map(|server| server.disk.duplicate()).collect();
+                    undone = Some((version, disks));
+                }
                 self.swap_disks(site.bricks(&self.shape), |brick, disk, records| {
                     disk.rewind(snapshot[brick]);
                     // A restore gives the session a new id, for which no brick has a cursor.
@@ -205,6 +243,12 @@ impl Runner {
                     assert_survives(&repaired, had, disaster);
                 }
             }
+        }
+        if let Some((version, former_disks)) = undone {
+            self.on_session("the kept version", async move |mount| {
+                kept::assert_kept_whole(mount, Site::Far, &version).await;
+            });
+            self.undo_restore(&former_disks);
         }
     }
 }

@@ -12,7 +12,7 @@ use super::{APPLICATION_PID, Session, Site};
 use crate::gluster::mount::Mount;
 use crate::gluster::shape::Phase;
 
-const NAME: &[u8] = b"overwritten";
+pub const NAME: &[u8] = b"overwritten";
 const OLD: &[u8] = b"the first version, whole";
 const PATCHED: &[u8] = b"THE first VERSION, whole!";
 const REWRITTEN: &[u8] = b"A SECOND ONE FROM SCRATCH";
@@ -21,7 +21,7 @@ const REWRITTEN: &[u8] = b"A SECOND ONE FROM SCRATCH";
 const STALL_MAX_S: u64 = 30;
 
 /// A volume as its applications see it.
-fn open_sharded(mount: &Mount, site: Site) -> FileSystem {
+pub fn open_sharded(mount: &Mount, site: Site) -> FileSystem {
     let shape = mount.world().shape.clone();
     let (mut text, top) = match site {
         Site::Near => (shape.lower_volfile(Phase::Before, 0), "v-dht"),
