@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gluster_client::{Errno, Inode};
+use gluster_format::brick::TRASH_GFID;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT, shard};
@@ -224,6 +225,18 @@ impl Mirror<'_> {
         Ok(stranded.into_inner())
     }
 
+    /// For a file that has lost its name on the primary. Bricks store a path for each new name, except one in the trash.
+    async fn is_in_trash(&self, file: Gfid) -> Result<bool> {
+        let volumes = self.volumes;
+        let Some(inode) = volumes.find(volumes.primary, file).await? else { return Ok(false) };
+        Ok(!inode.is_directory()
+            && volumes
+                .if_present(paths_of(volumes.primary, &inode))
+                .await?
+                .is_some_and(|paths| paths.is_empty())
+            && volumes.find(volumes.primary, TRASH_GFID).await?.is_some())
+    }
+
     /// Returns `None` if the inode must wait for outstanding work.
     async fn elsewhere_of_parked(
         &self,
@@ -250,6 +263,7 @@ impl Mirror<'_> {
                 stranded.borrow_mut().names.insert(entry);
                 Some(Elsewhere::Moved)
             }
+            Some(Location::Unknown) if self.is_in_trash(found.gfid).await? => Some(Elsewhere::Nowhere),
             // Only a comparison that has not found it either shows that it has no name.
             Some(Location::Unknown) if self.origin == Origin::Overdue => Some(Elsewhere::Hidden),
             Some(Location::Unknown) => {
