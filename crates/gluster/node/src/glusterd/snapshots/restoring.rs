@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use gluster_api::snapshot::Snapshot;
 use gluster_api::{Brick, Refusal, Volume};
 use gluster_conf::options;
-use gluster_engine::pool::{Change, Layout, Pool, Restoration, SnapshotChange, Survey};
+use gluster_engine::pool::{BrickCondition, Change, Layout, Pool, Restoration, SnapshotChange, Survey};
 use observe::text::printable;
 
 use super::surveying::{self, Reports};
@@ -114,6 +114,7 @@ fn describe_bricks(survey: &Survey<'_>, layout: &Layout) -> Vec<String> {
         lines.push(format!("It no longer uses {leaving}."));
     }
     lines.extend(describe_empty_bricks(layout));
+    lines.extend(describe_lost_bricks(survey, layout));
     let unused = list(unused_bricks(snapshot, layout));
     if !unused.is_empty() {
         lines.push(format!("These bricks of the snapshot are not used, and are left as they are: {unused}"));
@@ -134,10 +135,27 @@ pub fn describe_empty_bricks(layout: &Layout) -> Vec<String> {
     layout.empty.iter().map(describe).collect()
 }
 
+/// Says how to start a volume that has got lost bricks, because no empty ones could stand in.
+fn describe_lost_bricks(survey: &Survey<'_>, layout: &Layout) -> Vec<String> {
+    let name = &survey.volume.name;
+    let bricks = survey.snapshot.volume.bricks.iter().zip(&survey.conditions);
+    let lost = bricks
+        .filter(|(brick, condition)| matches!(condition, BrickCondition::Lost(_)) && is_used(brick, layout));
+    let describe = |(brick, _)| {
+        format!(
+            "Brick {brick} is missing. Start the volume with `gluster volume start {name} force`, and then run `gluster \
+             volume replace-brick {name} {brick} NEW-BRICK commit force`."
+        )
+    };
+    lost.map(describe).collect()
+}
+
+fn is_used(brick: &Brick, layout: &Layout) -> bool {
+    layout.bricks.iter().any(|it| it.server == brick.server && it.path == brick.path)
+}
+
 fn unused_bricks<'a>(snapshot: &'a Snapshot, layout: &'a Layout) -> impl Iterator<Item = &'a Brick> {
-    let is_used =
-        |brick: &Brick| layout.bricks.iter().any(|it| it.server == brick.server && it.path == brick.path);
-    snapshot.volume.bricks.iter().filter(move |brick| !is_used(brick))
+    snapshot.volume.bricks.iter().filter(move |brick| !is_used(brick, layout))
 }
 
 fn describe_settings(before: &Volume, after: &Volume) -> Vec<String> {
