@@ -58,6 +58,8 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("geo-keeps-the-files-of-a-lost-disk", |_| last_copies::lost_disk()),
     scenario("geo-keeps-the-files-of-a-disk-lost-early", |_| last_copies::disk_lost_early()),
     scenario("geo-keeps-what-a-stale-replica-lacks", |_| last_copies::stale_replica()),
+    scenario("geo-is-incomplete-without-the-good-replica", |_| last_copies::absent_replica()),
+    scenario("geo-removes-what-goes-to-the-trash", |_| last_copies::trash()),
     scenario("geo-keeps-what-ignore-deletes-spares", |_| last_copies::ignored_deletes()),
     scenario("geo-keeps-sharded-files-whole", |_| last_copies::sharded_extras()),
     scenario("geo-whole-version-of-a-large-file", |_| overwriting::large_file()),

@@ -101,10 +101,65 @@ pub fn stale_replica() -> anyhow::Result<()> {
     kill("b1")?;
     pool.mount_at("v", "/mnt/again", Lockstep)?;
     pool.run_at_client("echo third >>/mnt/again/file")?;
-    on_secondary(
-        &sites,
-        "grep -q third /srv/b?/file; grep -qx 'second version' /srv/b?/.lockstep-geo-kept/*-file",
-    )
+    pool.wait_for(
+        sites.secondary(),
+        "grep -q third /srv/b?/file && grep -qx 'second version' /srv/b?/.lockstep-geo-kept/*-file",
+    )?;
+    check_incomplete(&sites, "b1")
+}
+
+/// Checks that no checkpoint completes, and that the status blames the brick.
+fn check_incomplete(sites: &Sites, brick: &str) -> anyhow::Result<()> {
+    let command = sites.command();
+    let script = format!(
+        "set -e; {command} config checkpoint now; sleep 6; {command} status detail >/run/status 2>&1; cat /run/status
+         grep -q ' No ' /run/status; grep -q '{brick} is out of reach' /run/status"
+    );
+    sites.pool().run(0, &script).map(drop)
+}
+
+/// While the session pauses, one replica misses writes, and returns when the other has gone with its disk.
+pub fn absent_replica() -> anyhow::Result<()> {
+    let sites = Sites::start(&[Lockstep], Lockstep, "replica 2", &[])?;
+    let pool = sites.pool();
+    pool.run(0, "gluster volume set v cluster.self-heal-daemon off")?;
+    let take_away = |brick: &str| {
+        pool.run(
+            0,
+            &format!("kill $(cat /run/gluster/vols/v/*-{brick}.pid); sleep 2; mv /srv/{brick} /srv/away"),
+        )
+    };
+    let start = "gluster volume start v force || true";
+    change(&sites, "echo first >file")?;
+    sites.begin()?;
+    sites.await_checkpoint(0, &sites.command())?;
+    take_away("b0")?;
+    change(&sites, "echo second >file")?;
+    // The remaining replica has run ever since it was seen to lack nothing.
+    on_secondary(&sites, "grep -qx second /srv/b?/file")?;
+
+    sites.session("pause")?;
+    change(&sites, "echo third >file; echo new >new; sync file new")?;
+    pool.run(0, "mv /srv/away /srv/b0")?;
+    take_away("b1")?;
+    pool.run(0, start)?;
+    sites.session("resume force")?;
+    check_incomplete(&sites, "b1")?;
+
+    pool.run(0, &format!("mv /srv/away /srv/b1; {start}"))?;
+    on_secondary(&sites, "grep -qx third /srv/b?/file; grep -qx new /srv/b?/new")
+}
+
+/// A file that goes to the primary's trash has been deleted.
+pub fn trash() -> anyhow::Result<()> {
+    let sites = Sites::start(&[Lockstep], Lockstep, "", &["features.trash on"])?;
+    change(&sites, "mkdir d; echo one >one; echo two >d/two")?;
+    sites.begin()?;
+    sites.await_checkpoint(0, &sites.command())?;
+    change(&sites, "rm one d/two")?;
+    on_secondary(&sites, "sleep 3; [ -z \"$(find /srv/b? -name .glusterfs -prune -o -type f -print)\" ]")?;
+    change(&sites, "mv .trashcan/one_* one")?;
+    on_secondary(&sites, "grep -qx one /srv/b?/one")
 }
 
 pub fn ignored_deletes() -> anyhow::Result<()> {
