@@ -180,6 +180,17 @@ fn a_group_that_was_added_keeps_its_size_without_its_entry_and_its_header() {
 }
 
 #[test]
+fn one_damaged_field_of_an_indirect_blocks_header_costs_no_block() {
+    let all = Inventory::of(&PLAIN.disk);
+    let (_, indirect) = first_pointers(&PLAIN.disk, files_of_height(&PLAIN.disk, 3)[0])[0];
+    for at in [0, 7] {
+        let disk = PLAIN.disk.copy();
+        disk.write_at(&[4], indirect * 4096 + at).unwrap();
+        assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all), "byte {at}");
+    }
+}
+
+#[test]
 fn a_wrong_height_costs_no_block() {
     const HEIGHT_AT: u64 = 138;
     let all = Inventory::of(&PLAIN.disk);
@@ -297,6 +308,8 @@ fn a_bad_log_descriptor_costs_no_other_transaction() {
     let head = (0..log.len()).max_by_key(|at| sequence(&log[*at])).unwrap();
     let is_descriptor = |addr: &u64| BlockKind::of(&block(&crashed, *addr)) == Some(BlockKind::LogDescriptor);
     let last = log[..head].iter().map(|(_, addr)| *addr).rfind(is_descriptor).unwrap();
+    crashed.write_at(&[1], last * 4096 + HEADER_BYTES as u64).unwrap();
+    assert!(try_plan(&crashed).1.iter().any(|text| text.contains("1 log descriptors have a wrong type")));
     zero(&crashed, last..last + 1);
     repair(&crashed, "");
     assert!(reader.path("first").is_ok() && reader.path("second").is_ok());

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use gfs2_format::dinode::{DINODE_BYTES, Flags};
 use gfs2_format::resource_group::BlockState;
 use gfs2_format::{BlockKind, HEADER_BYTES};
+use zerocopy::IntoBytes;
 use zerocopy::big_endian::U64;
 
 use crate::block_map::{correct_height, pointers_mut};
@@ -199,8 +200,17 @@ impl Pass<'_> {
     /// Returns whether the pointer leads to an indirect block that the inode does not have yet.
     fn walk_indirect(&mut self, walk: &mut Walk, pointer: Pointer, below: u16) -> Result<bool> {
         let mut block = self.draft.read(pointer.target)?;
-        if BlockKind::of(&block) != Some(BlockKind::Indirect) || !walk.indirect.insert(pointer.target) {
+        if !BlockKind::Indirect.resembles(&block) || !walk.indirect.insert(pointer.target) {
             return Ok(false);
+        }
+        if BlockKind::of(&block) != Some(BlockKind::Indirect) {
+            let addr = pointer.target;
+            self.report.inode(
+                walk.inode,
+                format_args!("the header of indirect block {addr} is damaged; restoring it"),
+            );
+            block[..HEADER_BYTES].copy_from_slice(BlockKind::Indirect.header(0).as_bytes());
+            self.draft.write(Stage::InPlace, addr, &block)?;
         }
         if !self.claim(walk, pointer) {
             self.census.unwalked.push((pointer.target, below));

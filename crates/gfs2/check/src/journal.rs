@@ -110,7 +110,15 @@ fn replay(draft: &Draft<'_>, report: &Report<'_>, journal: &Journal, head: &LogH
         error => Err(error),
     };
     let (damage, lost) = match journal.replay_despite(&draft.in_stage(Stage::Replay), head, &skip) {
-        Ok(_) => (first_damage.into_inner(), "the changes in its damaged blocks are lost"),
+        Ok(stats) => {
+            let unknown = stats.unknown;
+            if unknown > 0 {
+                report.damage(format_args!(
+                    "journal{jid}: {unknown} log descriptors have a wrong type; their changes are lost"
+                ));
+            }
+            (first_damage.into_inner(), "the changes in its damaged blocks are lost")
+        }
         Err(JournalError::Corrupt { damage, .. }) => (Some(damage), "all its changes are lost"),
         Err(JournalError::Disk { source, .. }) => return Err(cause(source)),
     };

@@ -141,6 +141,14 @@ impl BlockKind {
         (header.magic.get() == MAGIC).then_some(kind)
     }
 
+    /// Whether at least two of the magic number, the kind and the format in `block` are those of this kind.
+    pub fn resembles(self, block: &[u8]) -> bool {
+        MetaHeader::ref_from_prefix(block).is_ok_and(|(header, _)| {
+            let matches = [header.magic == MAGIC, header.kind == self as u32, header.format == self.format()];
+            matches.into_iter().filter(|is_right| *is_right).count() >= 2
+        })
+    }
+
     /// Checks that `block` has the GFS2 magic number and is of this kind.
     ///
     /// # Errors

@@ -42,6 +42,8 @@ pub struct ReplayStats {
     pub found: u32,
     pub replayed: u32,
     pub revokes: usize,
+    /// The descriptors of unknown kinds, which are skipped as the kernel skips them.
+    pub unknown: u32,
 }
 
 /// Decides whether a replay goes on after damage to the log.
@@ -150,15 +152,15 @@ impl Journal {
     /// the descriptor's journal block number, its bytes, its kind, its length in blocks and its entry count.
     ///
     /// A block that `on_damage` tolerates is skipped. That leads to the next descriptor, because no logged block can
-    /// look like one.
+    /// look like one. Returns the number of descriptors of unknown kinds.
     fn walk(
         &self,
         device: &dyn Device,
         last: &LogHeader,
         on_damage: OnDamage<'_>,
         mut visit: impl FnMut(u32, &[u8], DescriptorKind, u32, u32) -> Result<(), JournalError>,
-    ) -> Result<(), JournalError> {
-        let (mut at, end) = (last.tail.get(), last.block.get());
+    ) -> Result<u32, JournalError> {
+        let (mut at, end, mut unknown) = (last.tail.get(), last.block.get(), 0);
         if at >= self.blocks {
             let why = Malformed::new("log header", "lh_tail", at, format_args!("below {}", self.blocks));
             return Err(self.corrupt_at(end)(why));
@@ -168,7 +170,10 @@ impl Journal {
             let length = match self.descriptor_in(&block, at, end) {
                 Ok(Some((descriptor, kind))) => {
                     let (length, count) = (descriptor.length.get(), descriptor.count.get());
-                    kind.map_or(Ok(()), |kind| visit(at, &block, kind, length, count))?;
+                    match kind {
+                        Some(kind) => visit(at, &block, kind, length, count)?,
+                        None => unknown += 1,
+                    }
                     length
                 }
                 Ok(None) => 1,
@@ -176,7 +181,7 @@ impl Journal {
             };
             at = self.next(at, length);
         }
-        Ok(())
+        Ok(unknown)
     }
 
     /// Parses journal block `at` of a log that ends at `end`. Returns `None` for a log header.
@@ -218,7 +223,7 @@ impl Journal {
         let tail = last.tail.get();
         // The distance from the tail of each block's last revoke. Earlier copies of the block are skipped.
         let mut revoked: HashMap<u64, u32> = HashMap::new();
-        self.walk(device, last, on_damage, |at, block, kind, length, count| {
+        let unknown = self.walk(device, last, on_damage, |at, block, kind, length, count| {
             if kind == DescriptorKind::Revoke {
                 let rest = self.read(device, self.next(at, 1), length - 1)?;
                 let more = rest.chunks(self.size.bytes()).flat_map(|block| words(&block[HEADER_BYTES..]));
@@ -232,7 +237,7 @@ impl Journal {
         device.flush().map_err(|source| self.io_error(source))?;
         // The journal's node may have grown the file system.
         let device_blocks = device.measure().map_err(|source| self.io_error(source))? >> self.size.shift();
-        let mut stats = ReplayStats { revokes: revoked.len(), ..ReplayStats::default() };
+        let mut stats = ReplayStats { revokes: revoked.len(), unknown, ..ReplayStats::default() };
         self.walk(device, last, on_damage, |at, block, kind, length, count| {
             let words: Vec<u64> = words(&block[DESCRIPTOR_BYTES..]).collect();
             let addresses: Vec<(u64, bool)> = match kind {
