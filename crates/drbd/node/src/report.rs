@@ -220,6 +220,9 @@ fn check_differences(subject: &mut Subject, device: &DeviceStatus) {
                       was Primary last overwrites the other's.";
         advise(subject, &condition::MIRROR_STANDALONE, action);
         advise(subject, &condition::MIRROR_DISCONNECTED, action);
+        let action = "Save the blocks from both disks, as \"The copies differ\" in failures-drbd.md describes. Change no \
+                      roles until the nodes are connected and both have a disk.";
+        advise(subject, &condition::MIRROR_OUT_OF_SYNC, action);
     }
 }
 
@@ -309,6 +312,9 @@ mod tests {
         assert!(subjects.iter().all(|subject| raised(subject, &condition::MIRROR_OUT_OF_SYNC).is_some()));
         assert!(raised(&subjects[0], &condition::MIRROR_DISK_DEGRADED).unwrap().action.starts_with("Before"));
         assert!(raised(&subjects[1], &condition::MIRROR_STANDALONE).unwrap().action.starts_with("Before"));
+        assert!(
+            raised(&subjects[1], &condition::MIRROR_OUT_OF_SYNC).unwrap().action.contains("Change no roles")
+        );
     }
 
     #[test]

@@ -195,7 +195,8 @@ impl NotSynced {
         if !device.connection.is_connected() {
             Some(Self::StandAlone)
         } else if worse == DiskState::UpToDate {
-            None
+            // After a growth, both disks count as UpToDate until the resync of the added space begins.
+            (device.counters.out_of_sync_kib > 0 && !device.has_differences).then_some(Self::NoResync)
         } else if worse <= DiskState::Failed {
             Some(Self::Diskless)
         } else if (worse, better) == (DiskState::Inconsistent, DiskState::Inconsistent) {

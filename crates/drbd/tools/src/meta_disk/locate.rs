@@ -82,8 +82,11 @@ pub(super) fn at_last_known(disk: &MetaDisk) -> Option<Found> {
 /// # Errors
 /// If the superblocks do not show which of them is current, or on an I/O error.
 pub(super) fn displaced(disk: &MetaDisk, search: Search, force: bool) -> Result<Option<Found>, Failed> {
-    let Some(known) = record_of(disk) else { return Ok(None) };
     let at_end = Found::at_size(disk, disk.bytes);
+    let Some(known) = record_of(disk) else {
+        let searches = search == Search::Always && at_end.is_none() && disk.placement == Placement::Internal;
+        return if searches { without_record(disk, force) } else { Ok(None) };
+    };
     if !has_grown(disk, &known) {
         return at_end.map_or(Ok(()), |found| check_not_cut_off(disk, &known, &found)).map(|()| None);
     }
@@ -94,18 +97,44 @@ pub(super) fn displaced(disk: &MetaDisk, search: Search, force: bool) -> Result<
         (Some(_), _) => Ok(None),
         (None, Some(recorded)) if recorded.belongs_to(&known) && recorded.is_trusted() => Ok(Some(recorded)),
         (None, Some(recorded)) if recorded.belongs_to(&known) => {
-            let later = search_behind(disk, known.bytes, recorded.block.device_uuid)?;
+            let later = search_behind(disk, known.bytes, Some(recorded.block.device_uuid))?;
             latest(disk, [recorded].into_iter().chain(later).collect())
         }
         // A resync of added space copies the superblock that the peer has left behind.
-        (None, Some(foreign)) => match latest(disk, search_behind(disk, known.bytes, known.device_uuid)?)? {
-            Some(found) => Ok(Some(found)),
-            None => Ok(accept_foreign(&known, foreign, force)),
-        },
+        (None, Some(foreign)) => {
+            match latest(disk, search_behind(disk, known.bytes, Some(known.device_uuid))?)? {
+                Some(found) => Ok(Some(found)),
+                None => Ok(accept_foreign(&known, foreign, force)),
+            }
+        }
         (None, None) if search == Search::Always => {
-            latest(disk, search_behind(disk, known.bytes, known.device_uuid)?)
+            latest(disk, search_behind(disk, known.bytes, Some(known.device_uuid))?)
         }
         (None, None) => Ok(None),
+    }
+}
+
+/// Searches the whole disk. Nothing says whose a superblock is, and a resync can have copied the peer's into the data,
+/// so it is adopted only with `force`.
+fn without_record(disk: &MetaDisk, force: bool) -> Result<Option<Found>, Failed> {
+    let found = search_behind(disk, 0, None)?;
+    if found.iter().any(|other| other.block.device_uuid != found[0].block.device_uuid) {
+        return Err(undecided(disk, &found));
+    }
+    match latest(disk, found)? {
+        Some(Found { block, layout }) if !force => {
+            let (path, minor) =
+                (disk.path.display(), disk.minor.map_or("-".to_owned(), |minor| minor.to_string()));
+            eprintln!(
+                "{path} has meta data for a disk of {} bytes, with the current UUID {:016X}, but this node has no record of \
+                 that disk. Nothing was changed.\n\
+                 If the disk had that size, run `drbdmeta --force {minor} v08 {path} internal check-resize`.",
+                layout.md_offset_bytes + BLOCK_BYTES,
+                block.uuids[0]
+            );
+            Err(Failed { status: 1 })
+        }
+        found => Ok(found),
     }
 }
 
@@ -156,15 +185,15 @@ fn accept_foreign(known: &LastKnown, foreign: Found, force: bool) -> Option<Foun
     Some(foreign)
 }
 
-/// Returns the superblocks of one device that lie behind the end of a disk of `former_bytes`, in ascending order.
-fn search_behind(disk: &MetaDisk, former_bytes: u64, device_uuid: u64) -> Result<Vec<Found>, Failed> {
+/// Returns the superblocks of one device, or of any, that lie behind the end of a disk of `former_bytes`, in ascending order.
+fn search_behind(disk: &MetaDisk, former_bytes: u64, device_uuid: Option<u64>) -> Result<Vec<Found>, Failed> {
     /// A shorter search ends before anyone wonders about it.
     const ANNOUNCED_BYTES: u64 = 1 << 30;
     let start = former_bytes / BLOCK_BYTES * BLOCK_BYTES;
     let end = disk.bytes / BLOCK_BYTES * BLOCK_BYTES;
     if end - start >= ANNOUNCED_BYTES {
         eprintln!(
-            "Reading the added {} of {} to find the latest meta data",
+            "Reading {} of {} to find the latest meta data",
             size_text((end - start) >> 10),
             disk.path.display()
         );
@@ -175,7 +204,9 @@ fn search_behind(disk: &MetaDisk, former_bytes: u64, device_uuid: u64) -> Result
         piece.resize(PIECE_BYTES.min(end - offset) as usize, 0);
         disk.read_at(&mut piece, offset)?;
         for (number, bytes) in (1..).zip(piece.chunks(SUPER_BLOCK_BYTES)) {
-            if SuperBlock::decode(bytes).is_ok_and(|block| block.device_uuid == device_uuid) {
+            if SuperBlock::decode(bytes)
+                .is_ok_and(|block| device_uuid.is_none_or(|uuid| block.device_uuid == uuid))
+            {
                 found.extend(Found::at_size(disk, offset + number * BLOCK_BYTES));
             }
         }

@@ -194,3 +194,17 @@ fn a_primary_that_crashed_during_a_move_needs_no_activity_log() {
     image.file().write_all_at(&[0xee; 32_768], Layout::internal(2 * MIB).unwrap().al_offset_bytes).unwrap();
     apply_al(&image.disk()).unwrap();
 }
+
+#[test]
+fn meta_data_without_a_record_are_found_and_adopted_with_force() {
+    if skips("meta_data_without_a_record_are_found_and_adopted_with_force") {
+        return;
+    }
+    let image = Image::new(4090, 16 * MIB, 8 * MIB);
+    image.place(8 * MIB, NEW, by_lockstep);
+    last_known::remove(image.minor);
+    assert_eq!(check_resize(&image.disk(), false).unwrap_err().status, 1);
+    assert_eq!(image.uuids_at(16 * MIB), None);
+    check_resize(&image.disk(), true).unwrap();
+    assert_eq!(image.uuids_at(16 * MIB), Some(NEW));
+}

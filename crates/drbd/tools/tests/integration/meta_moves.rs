@@ -202,7 +202,7 @@ fn meta_data_follow_the_end_of_a_disk_that_has_grown() {
     };
     assert!(String::from_utf8_lossy(&output.stdout).contains("successfully moved"));
     assert_eq!(first_difference(&path, &theirs), None);
-    // Without the last-known file, the meta-data cannot be found.
+    // Without the last-known file, the meta-data is not adopted.
     File::options().write(true).open(&path).unwrap().set_len(GROWN_BYTES + (1 << 20)).unwrap();
     assert_eq!(check_resize(&disk(), false).unwrap_err().status, 1);
     assert_eq!(apply_al(&disk()).unwrap_err().status, 1);

@@ -274,6 +274,7 @@ fn wait_sync_succeeds_only_if_both_disks_are_up_to_date() {
             let device = &mut resource.devices[0];
             (device.connection, device.disk, device.peer_disk) =
                 states[polls.fetch_add(1, Relaxed).min(states.len() - 1)];
+            device.counters.out_of_sync_kib = 0;
             Response::Status(vec![resource])
         };
         fixture.with_daemon(answer, || {
@@ -282,4 +283,19 @@ fn wait_sync_succeeds_only_if_both_disks_are_up_to_date() {
         });
         assert!(polls.into_inner() >= states.len(), "{states:?}: it did not wait");
     }
+}
+
+#[test]
+fn wait_sync_waits_for_the_resync_of_added_space() {
+    let (fixture, polls) = (Fixture::new(), AtomicUsize::new(0));
+    let answer = |_: &Command| {
+        let mut resource = connected();
+        let device = &mut resource.devices[0];
+        (device.connection, device.disk, device.peer_disk) =
+            (C::Connected, DiskState::UpToDate, DiskState::UpToDate);
+        device.counters.out_of_sync_kib = if polls.fetch_add(1, Relaxed) < 4 { 1024 } else { 0 };
+        Response::Status(vec![resource])
+    };
+    fixture.with_daemon(answer, || assert_eq!(fixture.setup(&["wait-sync", "7"]).0, 0));
+    assert_eq!(polls.into_inner(), 5);
 }
