@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use futures_util::future::join_all;
 use gluster_client::{DirStream, Errno};
 use gluster_format::Gfid;
 use gluster_format::rpc::Caller;
@@ -13,6 +14,9 @@ use crate::volumes::unless_missing;
 
 const PART: usize = 256;
 
+/// How many directories are listed side by side. Each takes several round trips to the secondary.
+const LISTINGS_MAX: usize = 16;
+
 /// Bounds the memory that spares names of the secondary a second look.
 const REMEMBERED_MAX: usize = 1 << 20;
 
@@ -20,6 +24,7 @@ struct Listing {
     directory: Gfid,
     /// The primary is listed first.
     is_of_secondary: bool,
+    is_complete: bool,
     /// The open directory, and the number of its next entry.
     stream: Option<(DirStream, u64)>,
     seen: HashSet<u64>,
@@ -27,12 +32,12 @@ struct Listing {
 
 pub struct Crawl {
     waiting: Vec<Gfid>,
-    listing: Option<Listing>,
+    listings: Vec<Listing>,
 }
 
 impl Crawl {
     pub const fn of(directories: Vec<Gfid>) -> Self {
-        Self { waiting: directories, listing: None }
+        Self { waiting: directories, listings: Vec::new() }
     }
 
     /// Adds directories that the names so far have led to.
@@ -41,41 +46,55 @@ impl Crawl {
     }
 
     pub fn is_complete(&self) -> bool {
-        self.waiting.is_empty() && self.listing.is_none()
+        self.waiting.is_empty() && self.listings.is_empty()
     }
 
-    /// The directory that is being listed.
-    pub fn current(&self) -> Option<Gfid> {
-        self.listing.as_ref().map(|listing| listing.directory)
-    }
-
-    /// Begins the current directory again. This must follow a failure, and a change of the volumes' clients.
+    /// Begins the current directories again. This must follow a failure, and a change of the volumes' clients.
     pub fn rewind(&mut self) {
-        self.waiting.extend(self.listing.take().map(|listing| listing.directory));
+        self.waiting.extend(self.listings.drain(..).map(|listing| listing.directory));
     }
 
     /// Adds the next names to `batch`, which has some even after a failure.
     ///
     /// # Errors
-    /// If a directory cannot be listed.
-    pub async fn advance(&mut self, volumes: Volumes<'_>, batch: &mut Batch) -> Result<(), Errno> {
-        while batch.len() < PART {
-            if self.listing.is_none() {
-                let Some(directory) = self.waiting.pop() else { break };
+    /// A directory that cannot be listed, with the reason.
+    pub async fn advance(&mut self, volumes: Volumes<'_>, batch: &mut Batch) -> Result<(), (Gfid, Errno)> {
+        while batch.len() < PART && !self.is_complete() {
+            while self.listings.len() < LISTINGS_MAX
+                && let Some(directory) = self.waiting.pop()
+            {
                 batch.inodes.entry(directory).or_default();
-                self.listing =
-                    Some(Listing { directory, is_of_secondary: false, stream: None, seen: HashSet::new() });
+                self.listings.push(Listing::of(directory));
             }
-            let Some(listing) = &mut self.listing else { break };
-            if !listing.read(volumes, batch).await? && std::mem::replace(&mut listing.is_of_secondary, true) {
-                self.listing = None;
+            // Large directories go in turn, so that only one fills its memory of names.
+            let large = self.listings.iter().position(|listing| listing.seen.len() > PART);
+            let active = large.map_or(0..self.listings.len(), |at| at..at + 1);
+            let steps = join_all(self.listings[active].iter_mut().map(|listing| listing.step(volumes))).await;
+            self.listings.retain(|listing| !listing.is_complete);
+            let mut outcome = Ok(());
+            for step in steps {
+                outcome = outcome.and(step.map(|names| batch.absorb(names)));
             }
+            outcome?;
         }
         Ok(())
     }
 }
 
 impl Listing {
+    fn of(directory: Gfid) -> Self {
+        Self { directory, is_of_secondary: false, is_complete: false, stream: None, seen: HashSet::new() }
+    }
+
+    /// Returns the next names.
+    async fn step(&mut self, volumes: Volumes<'_>) -> Result<Batch, (Gfid, Errno)> {
+        let mut names = Batch::default();
+        if !self.read(volumes, &mut names).await.map_err(|errno| (self.directory, errno))? {
+            self.is_complete = std::mem::replace(&mut self.is_of_secondary, true);
+        }
+        Ok(names)
+    }
+
     /// Returns false at the end of this side.
     async fn read(&mut self, volumes: Volumes<'_>, batch: &mut Batch) -> Result<bool, Errno> {
         let volume = if self.is_of_secondary { volumes.secondary } else { volumes.primary };

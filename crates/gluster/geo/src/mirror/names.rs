@@ -179,7 +179,7 @@ impl Mirror<'_> {
         match self.mirror_name(&name.parent, &name.entry.1).await {
             // On the secondary, the new parent is still below the directory.
             Err(error) if error.errno == Errno::INVAL => {
-                self.place(name.entry.0).await?;
+                self.place(name.entry.0, &mut BTreeMap::new()).await?;
                 self.mirror_name(&name.parent, &name.entry.1).await
             }
             placed => placed,
@@ -225,13 +225,13 @@ impl Mirror<'_> {
             }
         };
         let gfids: BTreeSet<Gfid> = public.iter().map(|(parent, _)| *parent).collect();
-        let mut parents = BTreeMap::new();
+        let (mut parents, mut ancestors) = (BTreeMap::new(), BTreeMap::new());
         for (gfid, found) in self.each(gfids, find).await? {
             let pair = match found {
                 Ok([None, _]) => Ok(None),
                 Ok([Some(primary), Some(secondary)]) => Ok(Some(Pair { primary, secondary })),
                 Ok([Some(_), None]) => {
-                    let placed = self.place(gfid).await;
+                    let placed = self.place(gfid, &mut ancestors).await;
                     self.outcome.borrow_mut().has_met_private |= matches!(placed, Ok(None));
                     placed
                 }
@@ -252,7 +252,9 @@ impl Mirror<'_> {
 
     /// Gives a directory and its ancestors their names of the primary, from the root down. Returns `None` if the primary
     /// no longer has the directory, or keeps it for itself.
-    async fn place(&self, gfid: Gfid) -> Result<Option<Pair>> {
+    ///
+    /// `settled` has the names that earlier calls have placed, about which the secondary is not asked again.
+    async fn place(&self, gfid: Gfid, settled: &mut BTreeMap<Entry, Pair>) -> Result<Option<Pair>> {
         let volumes = self.volumes;
         let caller = &Caller::default();
         let Some(directory) = volumes.find(volumes.primary, gfid).await? else { return Ok(None) };
@@ -265,22 +267,40 @@ impl Mirror<'_> {
         };
         for name in paths.pop().ok_or(Errno::NODATA)? {
             self.watch.check().await?;
-            if is_private(&(pair.primary.gfid, name.clone())) {
+            let entry = (pair.primary.gfid, name);
+            if is_private(&entry) {
                 return Ok(None);
             }
-            let placed_before = self.outcome.borrow().placed.len();
-            self.mirror_name(&pair, &name).await?;
-            if self.outcome.borrow().placed.len() > placed_before {
-                self.note_unrecorded((pair.primary.gfid, name.clone()));
+            if let Some(known) = settled.get(&entry)
+                && let Some((wanted, _)) = volumes.lookup(volumes.primary, &pair.primary, &entry.1).await?
+                && wanted.gfid == known.primary.gfid
+            {
+                pair = known.clone();
+                continue;
             }
-            let Meanings { wanted, present } = self.meanings(&pair, &name).await?;
-            pair = match (wanted, present) {
+            let mut meanings = self.meanings(&pair, &entry.1).await?;
+            if let [wanted, present] = meanings.gfids()
+                && wanted != present
+            {
+                // What loses the name may have settled directories below it.
+                if present.is_some() {
+                    settled.clear();
+                }
+                let placed_before = self.outcome.borrow().placed.len();
+                self.mirror_meanings(&pair, &entry.1, meanings).await?;
+                if self.outcome.borrow().placed.len() > placed_before {
+                    self.note_unrecorded(entry.clone());
+                }
+                meanings = self.meanings(&pair, &entry.1).await?;
+            }
+            pair = match (meanings.wanted, meanings.present) {
                 (Some((primary, _)), _) if is_private_directory(primary.gfid) => return Ok(None),
                 (Some((primary, _)), Some((secondary, _))) if primary.gfid == secondary.gfid => {
                     Pair { primary, secondary }
                 }
                 _ => return Err(Errno::AGAIN.into()),
             };
+            settled.insert(entry, pair.clone());
         }
         if pair.primary.gfid == gfid { Ok(Some(pair)) } else { Err(Errno::AGAIN.into()) }
     }
@@ -299,6 +319,10 @@ impl Mirror<'_> {
     /// Mirrors a name at once, unless one file replaces another.
     async fn mirror_name(&self, parent: &Pair, name: &[u8]) -> Result<()> {
         let meanings = self.meanings(parent, name).await?;
+        self.mirror_meanings(parent, name, meanings).await
+    }
+
+    async fn mirror_meanings(&self, parent: &Pair, name: &[u8], meanings: Meanings) -> Result<()> {
         let [wanted, present] = meanings.gfids();
         if wanted == present || meanings.is_private() {
             return Ok(());

@@ -295,8 +295,9 @@ impl Backlog {
             return Ok(());
         }
         let mut batch = Batch::default();
-        let listed = scan.crawl.advance(context.round.volumes, &mut batch).await.during(Step::List);
-        let listed = listed.map_err(at(scan.crawl.current().unwrap_or(ROOT)));
+        let listed = scan.crawl.advance(context.round.volumes, &mut batch).await;
+        let listed =
+            listed.or_else(|(directory, errno)| Err(errno).during(Step::List).map_err(at(directory)));
         if listed.is_err() {
             scan.crawl.rewind();
         }
