@@ -5,7 +5,6 @@ use gluster_api::{Brick, Refusal, Volume, VolumeState};
 
 use super::inspection::Vacancy;
 use super::{DataLoss, Replica, ReplicaSafety};
-use crate::glusterd::geo;
 
 fn refusal(brick: &Brick, state: &str, alternative: &str) -> Refusal {
     Refusal(format!(
@@ -27,25 +26,20 @@ const fn describe(vacancy: Vacancy) -> &'static str {
 }
 
 impl ReplicaSafety {
-    /// Refuses to reset a brick without replicas onto a disk that lacks it, unless geo-replication fills it again or the loss is
-    /// accepted. Returns a warning in that last case.
+    /// Refuses to reset a brick without replicas onto a disk that lacks it, unless the loss is accepted. Returns a warning
+    /// in that case. A geo-replication secondary is no exception: it cannot know that its primary still has the files.
     pub fn check_has_files(
         &self,
         volume: &Volume,
         brick: &Brick,
         loss: DataLoss,
     ) -> Result<Option<String>, Refusal> {
-        let is_refilled = || {
-            geo::describe_secondary(&self.servers, volume)
-                .is_some_and(|copy| !copy.is_released && copy.foreign_write_s.is_none())
-        };
         let found = &self.inspector.inspect(volume, std::slice::from_ref(brick))[0];
         if found.inspection().is_none() {
             return Refusal::new(format!("{brick} cannot be read, or its server is not connected"));
         }
         let Some(state) = vacancy(found).map(describe) else { return Ok(None) };
         match loss {
-            _ if is_refilled() => Ok(None),
             DataLoss::Refused => Err(refusal(brick, state, "")),
             DataLoss::Accepted => Ok(Some(format!(
                 "Warning: {brick} {state}, and no other brick has its files. The volume lacks them until you copy them \
