@@ -41,8 +41,8 @@ impl Detacher<'_> {
         self.check_detach(volume).map_err(refused)?;
         if device.has_differences() && device.state().disk > D::Inconsistent {
             let detail = "a verify has found blocks that differ, and this disk may have the only sound copy; the log \
-                          names them. Make the node with the sound disk the only Primary, and disconnect and connect it. If \
-                          this disk is the damaged one, use `detach --force`";
+                          names them. Repair them as \"The copies differ\" in failures-drbd.md describes. If this disk is \
+                          the damaged one, use `detach --force`";
             return Err(Refusal { code: code::NO_UP_TO_DATE_DISK, detail: detail.to_owned() });
         }
         Ok(())

@@ -282,7 +282,7 @@ pub fn compare(own: &mut Generations, peer: &mut Uuids, input: UuidCompareInput)
 /// histories, but the low 48 bits stay the same. A sync target has such a derived UUID as its current one,
 /// and a source that crashed may have lost it. (Upstream checks only for equal history entries and reports
 /// unrelated data, which even an administrator cannot resolve.)
-fn share_a_lineage(own: &Generations, peer: &Uuids) -> bool {
+pub fn share_a_lineage(own: &Generations, peer: &Uuids) -> bool {
     let lineage = |v: u64| v & (NEW_BITMAP_OFFSET - 1) & !1;
     let theirs = [peer.current, peer.bitmap, peer.history[0], peer.history[1]].map(lineage);
     own.0.iter().map(|&v| lineage(v)).any(|l| l > JUST_CREATED && theirs.contains(&l))

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::devices::Devices;
 use crate::event::Level;
 use crate::handlers::Handler;
-use crate::metadata::generations::{Generations, UuidCompareInput, Verdict};
+use crate::metadata::generations::{Generations, UuidCompareInput, Verdict, share_a_lineage};
 use crate::state::split_brain::{SplitBrainInput, is_primary_victim, policy, recover};
 
 /// Why a comparison of two disks keeps them from being mirrored.
@@ -131,7 +131,14 @@ impl SyncHandshake<'_> {
             peer.current, peer.bitmap, peer.history[0], peer.history[1], peer.dirty_bits, peer.flags.0
         ));
         ctx.info(format_args!("uuid_compare()={verdict:?} by rule {rule}"));
-        if matches!(verdict, Verdict::Unrelated) {
+        let one_inconsistent = (own_disk == D::Inconsistent && peer_disk > D::Inconsistent)
+            || (peer_disk == D::Inconsistent && own_disk > D::Inconsistent);
+        // Every new mirror has the same first entries in its history. Upstream takes them for a common ancestor, and the
+        // resolution of that split brain overwrites the whole disk of another mirror.
+        let is_foreign = verdict == Verdict::SplitBrainDistant
+            && !one_inconsistent
+            && !share_a_lineage(&disk.uuids, &peer);
+        if verdict == Verdict::Unrelated || is_foreign {
             ctx.log(Level::Error, "Unrelated data, aborting!");
             return Err(Mismatch::Unrelated);
         }
@@ -146,8 +153,6 @@ impl SyncHandshake<'_> {
             );
             return Err(Mismatch::Other);
         }
-        let one_inconsistent = (own_disk == D::Inconsistent && peer_disk > D::Inconsistent)
-            || (peer_disk == D::Inconsistent && own_disk > D::Inconsistent);
         if one_inconsistent {
             let full =
                 matches!(verdict, Verdict::SplitBrainDistant | Verdict::SourceFull | Verdict::TargetFull);

@@ -95,6 +95,24 @@ fn discard_my_data_overrules_a_policy() {
 }
 
 #[test]
+fn the_disk_of_another_mirror_is_not_taken_for_a_split_brain() {
+    for history in [[0, 0], [0x1_0000_0000_0004, 4]] {
+        let mut pair = Pair::in_sync(1);
+        for (n, current) in [(0, 0x1111_0000), (1, 0x2222_0000)] {
+            assert_eq!(pair.run_command(n, AdminCommand::Disconnect { force: true }), 0);
+            assert_eq!(pair.run_command(n, AdminCommand::Secondary { volume: 0 }), 0);
+            assert_eq!(pair.run_command(n, AdminCommand::DetachForDown { volume: 0 }), 0);
+            pair.attach_generation(n, [current, 0, history[0], history[1]]);
+            pair.until_holds(|pair| pair.state(n).1 >= D::Consistent);
+        }
+        pair.connect(1, ConnectParams { discard_my_data: true, tentative: false });
+        pair.connect(0, ConnectParams::default());
+        pair.until_logged("Unrelated data");
+        assert_eq!(current_uuids(&pair, 1), [0x2222_0000]);
+    }
+}
+
+#[test]
 fn a_dry_run_covers_the_volumes_after_a_diskless_one() {
     let mut pair = split_brain(1);
     for volume in 0..VOLUMES {
