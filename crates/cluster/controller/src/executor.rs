@@ -72,8 +72,12 @@ impl Executor {
 
     pub fn configure(&mut self, configuration: Arc<Configuration>, now: Time) {
         let transient = self.attributes.published();
-        self.context = self.context.with(configuration, &transient, self.is_coordinator);
-        for resource in self.resources.values_mut() {
+        let context = self.context.with(configuration, &transient, self.is_coordinator);
+        let former = std::mem::replace(&mut self.context, context);
+        for (id, resource) in &mut self.resources {
+            if !former.is_managed(id) && self.context.is_managed(id) {
+                self.is_changed |= resource.doubt_inactivity();
+            }
             self.is_changed |= resource.discard_stale_probe(&self.context);
             self.is_changed |= resource.arm_monitors(&self.context, now.monotonic);
         }

@@ -91,6 +91,16 @@ fn settled_snapshot() -> CommandResult<Option<Snapshot>> {
     Ok(Some(snapshot))
 }
 
+/// A sentence for each primitive of `ids` whose state is only a record, because maintenance suspends its monitors.
+fn unmonitored(snapshot: &Snapshot, ids: &[String]) -> Vec<String> {
+    let primitives = ids.iter().flat_map(|id| snapshot.configuration().primitives_of(id));
+    let is_paused = |id: &&String| snapshot.instances(id).iter().any(|own| own.is_in_maintenance);
+    let paused = primitives.map(|primitive| &primitive.id).filter(is_paused);
+    paused
+        .map(|id| format!("{id} is in maintenance, so the cluster neither acts on it nor checks its state"))
+        .collect()
+}
+
 fn apply(cib: &mut Element, adjustments: &[Adjustment]) -> Result<(), EditError> {
     let nodes = cib.child_mut("configuration").child_mut("nodes").all("node");
     let nodes: Vec<String> = nodes.filter_map(|node| node.get("uname")).map(str::to_owned).collect();

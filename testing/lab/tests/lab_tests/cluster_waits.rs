@@ -435,6 +435,17 @@ fn crm_fails_if_what_it_has_waited_for_has_not_started_or_moved() {
 }
 
 #[test]
+fn a_service_that_was_started_during_maintenance_is_found() {
+    if !can_run("a_service_that_was_started_during_maintenance_is_found") {
+        return;
+    }
+    let lab = start("by-hand", 2, "a", "");
+    lab.inside("b", "crm -w resource stop db && crm -w maintenance on && touch /run/db");
+    assert!(lab.expect_status("a", "crm -w resource stop db", 1).contains("db is in maintenance"));
+    lab.inside("b", &format!("crm -w maintenance off && ! {RUNS}"));
+}
+
+#[test]
 fn the_status_names_only_the_new_node_right_after_a_move() {
     if !can_run("the_status_names_only_the_new_node_right_after_a_move") {
         return;

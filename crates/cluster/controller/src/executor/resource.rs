@@ -333,6 +333,19 @@ impl LocalResource {
         is_stale
     }
 
+    /// Has a stopped resource probed again, because it may have been started by hand while it was not managed. Returns
+    /// whether it was stopped.
+    pub fn doubt_inactivity(&mut self) -> bool {
+        let summary = self.ledger.summary();
+        let is_stopped = summary.at_most() == Level::Stopped && summary.condition == Condition::Good;
+        // A reset would forget the failures, which may be what keeps the resource from this node.
+        let is_doubted = is_stopped && summary.failures == 0 && self.next_verb().is_none();
+        if is_doubted {
+            self.ledger.reset();
+        }
+        is_doubted
+    }
+
     /// Makes the monitors fit the configuration and the resource's state. Returns whether the history has changed.
     pub fn arm_monitors(&mut self, context: &Context, now: Instant) -> bool {
         if self.running.as_ref().is_some_and(|running| {

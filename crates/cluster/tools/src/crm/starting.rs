@@ -2,7 +2,7 @@
 
 use cluster_model::Role;
 
-use super::settled_snapshot;
+use super::{settled_snapshot, unmonitored};
 use crate::CommandResult;
 use crate::display::Snapshot;
 
@@ -22,7 +22,8 @@ impl Goal<'_> {
     pub fn complete(self, ids: &[String]) -> CommandResult {
         let Some(snapshot) = settled_snapshot()? else { return Ok(()) };
         let primitives = ids.iter().flat_map(|id| snapshot.configuration().primitives_of(id));
-        let missed: Vec<String> = primitives.filter_map(|own| self.miss(&snapshot, &own.id)).collect();
+        let mut missed = unmonitored(&snapshot, ids);
+        missed.extend(primitives.filter_map(|own| self.miss(&snapshot, &own.id)));
         if missed.is_empty() {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 use cluster_manager_api::{Condition, Instance, Level, Status};
 use cluster_model::Configuration;
 
-use super::settled_snapshot;
+use super::{settled_snapshot, unmonitored};
 use crate::CommandResult;
 use crate::display::Snapshot;
 
@@ -48,7 +48,10 @@ impl Stop<'_> {
     /// A sentence for each instance that may still be active.
     fn remaining(self, snapshot: &Snapshot, status: &Status) -> Vec<String> {
         let configuration = snapshot.configuration();
-        let mut lines: Vec<String> = Vec::new();
+        let mut lines = match self {
+            Self::Resources(ids) | Self::ResourcesOn(ids, _) => unmonitored(snapshot, ids),
+            Self::Nodes(_) => Vec::new(),
+        };
         for (node, report) in &status.reports {
             let covered = report.iter().filter(|(id, _)| self.covers(configuration, id, node));
             lines.extend(covered.filter_map(|(id, instance)| why_active(snapshot, id, node, instance)));
