@@ -12,6 +12,7 @@ mod kept;
 mod listing;
 mod metadata;
 mod names;
+mod new_directories;
 mod overwriting;
 mod partial_copies;
 mod patching;

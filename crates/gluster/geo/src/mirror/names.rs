@@ -31,9 +31,9 @@ pub struct Name {
 }
 
 /// What a name leads to.
-struct Meanings {
-    wanted: Option<Found>,
-    present: Option<Found>,
+pub struct Meanings {
+    pub wanted: Option<Found>,
+    pub present: Option<Found>,
 }
 
 impl Meanings {
@@ -226,11 +226,18 @@ impl Mirror<'_> {
         };
         let gfids: BTreeSet<Gfid> = public.iter().map(|(parent, _)| *parent).collect();
         let (mut parents, mut ancestors) = (BTreeMap::new(), BTreeMap::new());
-        for (gfid, found) in self.each(gfids, find).await? {
+        let found = self.each(gfids, find).await?;
+        let shared = found.iter().filter_map(|(gfid, found)| match found.clone() {
+            Ok([Some(primary), Some(secondary)]) => Some((*gfid, Pair { primary, secondary })),
+            _ => None,
+        });
+        let mut shared = shared.collect();
+        Box::pin(self.create_directories(entries, &mut shared)).await?;
+        for (gfid, found) in found {
             let pair = match found {
+                _ if let Some(pair) = shared.remove(&gfid) => Ok(Some(pair)),
                 Ok([None, _]) => Ok(None),
-                Ok([Some(primary), Some(secondary)]) => Ok(Some(Pair { primary, secondary })),
-                Ok([Some(_), None]) => {
+                Ok([Some(_), _]) => {
                     let placed = self.place(gfid, &mut ancestors).await;
                     self.outcome.borrow_mut().has_met_private |= matches!(placed, Ok(None));
                     placed
@@ -305,7 +312,7 @@ impl Mirror<'_> {
         if pair.primary.gfid == gfid { Ok(Some(pair)) } else { Err(Errno::AGAIN.into()) }
     }
 
-    async fn meanings(&self, parent: &Pair, name: &[u8]) -> Result<Meanings> {
+    pub(super) async fn meanings(&self, parent: &Pair, name: &[u8]) -> Result<Meanings> {
         let volumes = self.volumes;
         Ok(Meanings {
             wanted: volumes.lookup(volumes.primary, &parent.primary, name).await.during(Step::ReadPrimary)?,
@@ -322,7 +329,7 @@ impl Mirror<'_> {
         self.mirror_meanings(parent, name, meanings).await
     }
 
-    async fn mirror_meanings(&self, parent: &Pair, name: &[u8], meanings: Meanings) -> Result<()> {
+    pub(super) async fn mirror_meanings(&self, parent: &Pair, name: &[u8], meanings: Meanings) -> Result<()> {
         let [wanted, present] = meanings.gfids();
         if wanted == present || meanings.is_private() {
             return Ok(());
