@@ -1,6 +1,6 @@
 //! Lists all names of both volumes, a part at a time.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use futures_util::future::join_all;
 use gluster_client::{DirStream, Errno};
@@ -17,7 +17,7 @@ const PART: usize = 256;
 /// How many directories are listed side by side. Each takes several round trips to the secondary.
 const LISTINGS_MAX: usize = 16;
 
-/// Bounds the memory that spares names of the secondary a second look.
+/// Bounds the memory that spares names of the secondary, and directories, a second look.
 const REMEMBERED_MAX: usize = 1 << 20;
 
 struct Listing {
@@ -30,19 +30,48 @@ struct Listing {
     seen: HashSet<u64>,
 }
 
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Visit {
+    Waiting,
+    Begun,
+}
+
+#[derive(Default)]
 pub struct Crawl {
     waiting: Vec<Gfid>,
     listings: Vec<Listing>,
+    /// Without it, each directory that is placed would have all below it listed once more.
+    visits: HashMap<Gfid, Visit>,
 }
 
 impl Crawl {
-    pub const fn of(directories: Vec<Gfid>) -> Self {
-        Self { waiting: directories, listings: Vec::new() }
+    pub fn of(directories: Vec<Gfid>) -> Self {
+        let mut crawl = Self::default();
+        crawl.revisit(directories);
+        crawl
     }
 
-    /// Adds directories that the names so far have led to.
-    pub fn extend(&mut self, directories: Vec<Gfid>) {
-        self.waiting.extend(directories);
+    /// Adds directories that the names so far have led to, unless they have been listed.
+    pub fn extend(&mut self, mut directories: Vec<Gfid>) {
+        directories.retain(|directory| !self.visits.contains_key(directory));
+        self.revisit(directories);
+    }
+
+    /// Adds directories that have been created or moved on the secondary, even if they have been listed.
+    pub fn revisit(&mut self, directories: Vec<Gfid>) {
+        for directory in directories {
+            if self.visits.get(&directory) != Some(&Visit::Waiting) {
+                self.waiting.push(directory);
+                if self.visits.len() < REMEMBERED_MAX {
+                    self.visits.insert(directory, Visit::Waiting);
+                }
+            }
+        }
+    }
+
+    /// Must follow the return of a directory from a place that is not replicated, where listing it had no effect.
+    pub fn forget_listed(&mut self) {
+        self.visits.retain(|_, visit| *visit == Visit::Waiting);
     }
 
     pub fn is_complete(&self) -> bool {
@@ -51,7 +80,8 @@ impl Crawl {
 
     /// Begins the current directories again. This must follow a failure, and a change of the volumes' clients.
     pub fn rewind(&mut self) {
-        self.waiting.extend(self.listings.drain(..).map(|listing| listing.directory));
+        let begun = self.listings.drain(..).map(|listing| listing.directory).collect();
+        self.revisit(begun);
     }
 
     /// Adds the next names to `batch`, which has some even after a failure.
@@ -63,6 +93,7 @@ impl Crawl {
             while self.listings.len() < LISTINGS_MAX
                 && let Some(directory) = self.waiting.pop()
             {
+                self.visits.entry(directory).and_modify(|visit| *visit = Visit::Begun);
                 batch.inodes.entry(directory).or_default();
                 self.listings.push(Listing::of(directory));
             }
@@ -124,5 +155,21 @@ impl Listing {
             volume.close_dir(&stream).await;
         }
         has_more.map(|it| it == Some(true))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_is_listed_again_only_if_it_has_been_placed() {
+        let [listed, waiting, new] = [1, 2, 3].map(|byte| [byte; 16]);
+        let mut crawl = Crawl::of(vec![waiting]);
+        crawl.visits.insert(listed, Visit::Begun);
+        crawl.extend(vec![listed, waiting, new, new]);
+        assert_eq!(crawl.waiting, [waiting, new]);
+        crawl.revisit(vec![listed, waiting]);
+        assert_eq!(crawl.waiting, [waiting, new, listed]);
     }
 }

@@ -376,17 +376,15 @@ impl Backlog {
             may_come_from_private = outcome.has_met_private || self.has_met_private;
             self.has_met_private = outcome.has_met_private;
         }
-        let mut directories = std::mem::take(&mut outcome.placed);
-        if origin != Origin::Records || may_come_from_private {
-            directories.append(&mut outcome.directories);
-            directories.sort_unstable();
-            directories.dedup();
-        }
-        if let Some(scan) = &mut self.scan {
-            scan.crawl.extend(directories);
-        } else if may_come_from_private {
+        if may_come_from_private {
             // No record names the contents of a directory that has left the trash.
-            self.scan = Some(Scan { crawl: Crawl::of(directories), comparison: None, needs_marks: false });
+            let new = || Scan { crawl: Crawl::default(), comparison: None, needs_marks: false };
+            self.scan.get_or_insert_with(new).crawl.forget_listed();
+        }
+        let Some(Scan { crawl, .. }) = &mut self.scan else { return };
+        crawl.revisit(std::mem::take(&mut outcome.placed));
+        if origin != Origin::Records || may_come_from_private {
+            crawl.extend(std::mem::take(&mut outcome.directories));
         }
     }
 }
