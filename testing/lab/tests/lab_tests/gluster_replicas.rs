@@ -235,6 +235,69 @@ fn swapped_bricks_do_not_start() {
     gluster(&lab, "a", "volume reset-brick v a:/bricks/4 a:/bricks/4 commit force");
 }
 
+#[test]
+fn a_volume_that_is_created_again_heals_in_the_right_direction() {
+    if !can_run("a_volume_that_is_created_again_heals_in_the_right_direction") {
+        return;
+    }
+    let lab = pairs_with_files("again", 2);
+    let delete = || lab.inside("a", &format!("{GLUSTER} volume stop v && {GLUSTER} volume delete v"));
+    let create = |bricks: &str| {
+        gluster(&lab, "a", &format!("volume create v {bricks} force"));
+        gluster(&lab, "a", "volume start v");
+    };
+    // The second round has bricks as GlusterFS leaves them.
+    for (round, bricks, forget) in [
+        ("first", "a:/bricks/2 a:/bricks/1", "true"),
+        ("second", "a:/bricks/1 a:/bricks/2", "rm /bricks/?/.glusterfs/lockstep-*"),
+    ] {
+        gluster(&lab, "a", START_RESET);
+        lab.inside(
+            "a",
+            &format!("mount -t glusterfs a:/v /v && echo {round} | tee /v/f /v/{round} && umount /v"),
+        );
+        delete();
+        lab.inside("a", forget);
+        refuses(&lab, &format!("volume create w replica 2 {bricks} force"), "Create the volume as v");
+        create(&format!("replica 2 {bricks}"));
+        await_healed(&lab, "a", 2);
+        assert_eq!(
+            lab.inside("a", &format!("cat /bricks/?/f /bricks/?/{round}")),
+            format!("{round}\n").repeat(4)
+        );
+    }
+
+    delete();
+    create("replica 3 arbiter 1 a:/bricks/3 a:/bricks/1 a:/bricks/4");
+    await_healed(&lab, "a", 3);
+    assert_eq!(lab.inside("a", "cat /bricks/3/first"), "first\n");
+    delete();
+    refuses(&lab, "volume create v replica 2 a:/bricks/1 a:/bricks/2 force", "last in one subvolume");
+    for forget in ["true", "rm /bricks/?/.glusterfs/lockstep-*"] {
+        lab.inside("a", forget);
+        refuses(
+            &lab,
+            "volume create v replica 3 a:/bricks/3 a:/bricks/1 a:/bricks/4 force",
+            "as an arbiter does",
+        );
+    }
+
+    lab.inside("a", "mkdir /bricks/plain && echo plain > /bricks/plain/f");
+    refuses(&lab, "volume create v replica 2 a:/bricks/plain a:/bricks/1 force", "last in one subvolume");
+    create("replica 2 a:/bricks/empty a:/bricks/plain");
+    assert_eq!(lab.inside("a", "mount -t glusterfs a:/v /v && cat /v/f && umount /v"), "plain\n");
+    await_healed(&lab, "a", 2);
+    assert_eq!(lab.inside("a", "cat /bricks/empty/f /bricks/plain/f"), "plain\nplain\n");
+    delete();
+
+    create("disperse 3 redundancy 1 a:/bricks/5 a:/bricks/6 a:/bricks/7");
+    write_files(&lab, "dispersed");
+    delete();
+    refuses(&lab, "volume create v disperse 3 a:/bricks/6 a:/bricks/5 a:/bricks/7 force", "former order");
+    create("disperse 3 redundancy 1 a:/bricks/5 a:/bricks/6 a:/bricks/7");
+    assert_eq!(lab.inside("a", "mount -t glusterfs a:/v /v && cat /v/f && umount /v"), "dispersed\n");
+}
+
 /// Provokes a race: runs the `gluster` command `words`, which removes `brick`, and runs the shell command
 /// `write` after that command's first safety check. The brick is stopped with SIGSTOP, so the command blocks
 /// while it waits for the brick to exit. Its SIGTERM is bit 0x4000 of the pending signals, which may include a SIGHUP.

@@ -1,5 +1,7 @@
 //! Applies `volume create`, and validates new bricks.
 
+use std::collections::BTreeSet;
+
 use gluster_api::{
     Brick, BrickSpec, Geometry, Refusal, THIN_ARBITER_SETS_MAX, Volume, VolumeState, default_options,
 };
@@ -26,6 +28,32 @@ pub struct NewVolume {
     pub force: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub thin_arbiter: Option<BrickSpec>,
+    /// The number in each brick's id, if changelogs in the directories need others than the usual ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub brick_numbers: Option<Vec<u32>>,
+}
+
+impl NewVolume {
+    /// Counts from 0. A thin arbiter takes every third number.
+    pub fn usual_numbers(&self) -> Vec<u32> {
+        (0..)
+            .filter(|number| self.thin_arbiter.is_none() || number % 3 != 2)
+            .take(self.bricks.len())
+            .collect()
+    }
+
+    fn numbers(&self) -> Result<Vec<u32>, Refusal> {
+        let Some(numbers) = &self.brick_numbers else { return Ok(self.usual_numbers()) };
+        if self.thin_arbiter.is_some() {
+            return Refusal::new(
+                "The bricks have pending heals, which a thin arbiter records by position. List them in their former order",
+            );
+        }
+        if numbers.len() != self.bricks.len() || BTreeSet::from_iter(numbers).len() != numbers.len() {
+            return Refusal::new(format!("Each brick of volume {} needs a number of its own", self.name));
+        }
+        Ok(numbers.clone())
+    }
 }
 
 /// A directory that is to become a brick.
@@ -115,13 +143,12 @@ impl Pool {
         if !new.force {
             check_order(&new.bricks, new.geometry)?;
         }
-        // The thin arbiter takes every third number.
-        let numbered = (0..).filter(|number| !has_thin_arbiter || number % 3 != 2).zip(&new.bricks);
+        let numbered = new.numbers()?.into_iter().zip(&new.bricks);
         self.volumes.push(Volume {
             name: new.name.clone(),
             id: new.id,
             geometry: new.geometry,
-            bricks: numbered.map(|(number, brick)| brick.numbered(&new.name, number)).collect(),
+            bricks: numbered.map(|(number, brick)| brick.numbered(&new.name, number as usize)).collect(),
             options: default_options(new.geometry.replicas() > 1),
             user: new.user.clone(),
             password: new.password.clone(),

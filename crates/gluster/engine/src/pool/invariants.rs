@@ -109,7 +109,17 @@ mod tests {
                 let dispersed = Geometry::Dispersed { disperse_count: 3, redundancy_count: 1 };
                 let geometry = replicas.map_or(dispersed, Geometry::replicated);
                 let (name, user, password) = (volume, String::new(), String::new());
-                let new = NewVolume { name, id, geometry, bricks, user, password, force, thin_arbiter: None };
+                let new = NewVolume {
+                    name,
+                    id,
+                    geometry,
+                    bricks,
+                    user,
+                    password,
+                    force,
+                    thin_arbiter: None,
+                    brick_numbers: None,
+                };
                 Change::Create(Box::new(new))
             }
             6 => Change::Start { volume, force },

@@ -150,6 +150,7 @@ mod tests {
             password: String::new(),
             force: false,
             thin_arbiter: None,
+            brick_numbers: None,
         };
         pool.apply(&Change::Create(Box::new(volume))).unwrap();
         pool

@@ -45,6 +45,7 @@ fn new(name: &str, replicas: u32, bricks: Vec<NewBrick>) -> Change {
         password: "f885b44e-75f7-44d9-82e2-4413dbb4d2a1".into(),
         force: false,
         thin_arbiter: None,
+        brick_numbers: None,
     }))
 }
 

@@ -1,7 +1,10 @@
-//! Decides whether a directory may serve as a brick, from what it holds and whose it is. No option overrules a
+//! Decides whether a directory may serve as a brick, from what it holds and whose it is. `force` overrules no
 //! refusal, because moving the directory aside is always possible and loses nothing.
 
 mod contents;
+pub mod founding;
+mod past;
+mod place;
 mod service_record;
 
 use std::fmt::Display;
@@ -10,12 +13,13 @@ use gluster_api::{Brick, Refusal, Volume};
 
 use super::local_server::LocalServer;
 pub use contents::{Contents, Origin};
+pub use past::Past;
 pub use service_record::ServiceRecord;
 
 /// What a directory is about to become.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Purpose {
-    /// A brick of a new volume, which takes over the files.
+    /// A brick of a new volume, which takes over the files. [`founding`] decides which directories go together.
     Founding,
     /// A new brick of an existing volume.
     Joining,

@@ -82,7 +82,7 @@ impl BrickSupervisor {
                 None => self.processes.start_brick(&volume.name, brick, implementation, port, is_shared)?,
             };
         tracing::info!("brick {brick}: process {}, port {}", running.pid, running.port);
-        record.update();
+        record.update(volume);
         self.store.write_brick(volume, brick, running.port)
     }
 

@@ -27,7 +27,7 @@ use super::servers::Servers;
 use super::snapshots::SnapshotAdmin;
 use super::state_file::{Activity, StateFile};
 use super::volfiles::Volfiles;
-use super::volume_admin::VolumeAdmin;
+use super::volume_admin::{Creation, VolumeAdmin};
 use super::{history, holding, roles, server_quorum};
 
 /// Checks what applies to all requests, and passes each to the job that executes it.
@@ -159,16 +159,15 @@ impl Commands {
                 return Ok(Response::Done { remark: Some(path.display().to_string()) });
             }
             Request::Create { volume, geometry, bricks, force } => {
-                self.volumes.create(&pool, volume, geometry, &bricks, None, force)?;
+                let creation = Creation { name: volume, geometry, bricks, thin_arbiter: None, force };
+                self.volumes.create(&pool, creation, loss)?;
             }
             Request::CreateWithThinArbiter { volume, bricks, thin_arbiter, force } => {
+                let (geometry, thin_arbiter) = (Geometry::replicated(2), Some(thin_arbiter));
                 self.volumes.create(
                     &pool,
-                    volume,
-                    Geometry::replicated(2),
-                    &bricks,
-                    Some(thin_arbiter),
-                    force,
+                    Creation { name: volume, geometry, bricks, thin_arbiter, force },
+                    loss,
                 )?;
             }
             Request::Start { volume, force } => self.volumes.start(&pool, volume, force, loss)?,

@@ -89,6 +89,17 @@ impl HealMarker {
             .collect()
     }
 
+    /// Whether the brick is blank, and another of its set is known to have files.
+    pub fn lacks_files(&self, volume: &Volume, brick: &Brick) -> bool {
+        volume.is_redundant()
+            && is_blank(Path::new(&brick.path))
+            && self
+                .siblings(volume, brick)
+                .iter()
+                .filter_map(Replica::inspection)
+                .any(|found| found.has_entries)
+    }
+
     /// Marks a brick for healing if it has become empty without a command, as on a reinstalled server.
     ///
     /// # Errors

@@ -144,6 +144,10 @@ impl PeerRequests {
             PeerRequest::InspectBrick { volume, volume_id, brick, set } => {
                 self.inspector.inspect_local(&volume, volume_id, &brick, &set)
             }
+            PeerRequest::ReadPast { path } => match admission::Past::read(&path) {
+                Ok(past) => PeerReply::Past(Box::new(past)),
+                Err(error) => PeerReply::Refused(Refusal(error.to_string())),
+            },
             PeerRequest::DirtyInodes { volume, path, after } => {
                 replicas::local_dirty_inodes(&self.local, &volume, &path, after)
             }

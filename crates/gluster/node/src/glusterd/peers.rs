@@ -20,6 +20,7 @@ use gluster_format::crawl::CrawlEvent;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::admission::Past;
 use super::brick_access::BrickSignal;
 use super::consensus::LogCopy;
 use super::replicas::{Fragment, Inspection};
@@ -262,6 +263,10 @@ pub enum PeerRequest {
         /// The `brick-id`s of all bricks in the replica set of the brick whose heal state is requested.
         set: Vec<String>,
     },
+    /// Reads what earlier use has left in a directory that is to be a brick of a new volume. Needs protocol 1.
+    ReadPast {
+        path: String,
+    },
     /// Lists the lowest gfids above `after` in a brick's heal index.
     DirtyInodes {
         volume: String,
@@ -312,6 +317,7 @@ pub enum PeerReply {
     Bricks(Vec<String>),
     /// The reply to `InspectBrick`: the heal state that was read from the brick's disk.
     Inspection(Inspection),
+    Past(Box<Past>),
     /// The reply to `ClearLocks`: the brick's summary, if it runs and has the file.
     Cleared(Option<String>),
     /// The reply to `DirtyInodes`.

@@ -93,6 +93,11 @@ impl Reconciler {
             for old in &before.volumes {
                 let new = pool.volumes.iter().find(|volume| volume.id == old.id);
                 self.stop_obsolete(old, new);
+                if let Some(new) = new.filter(|new| new.bricks != old.bricks) {
+                    for brick in self.local.bricks(new) {
+                        ServiceRecord::new(&self.local, new.id, brick).update_place(new);
+                    }
+                }
             }
             // GlusterFS's daemon never finishes a dispersed file that is being written, which would stall the takeover.
             let is_dispersed = |volume: &&Volume| matches!(volume.geometry, Geometry::Dispersed { .. });

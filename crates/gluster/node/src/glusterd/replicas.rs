@@ -19,8 +19,8 @@ use super::servers::Servers;
 pub use directories::Return;
 pub use fragments::{Fragment, local_dirty_inodes, local_fragments};
 pub use inspection::{
-    Inspection, blames, changelog_key, has_been_served, has_entries, heal_index, is_blank, unlinked_files,
-    unlinked_path,
+    Inspection, blames, changelog_key, disk_path, has_been_served, has_entries, heal_index, is_blank,
+    unlinked_files, unlinked_path,
 };
 pub use inspector::Inspector;
 pub use safety::Replica;

@@ -14,6 +14,15 @@ use super::replicas::{DataLoss, ReplicaSafety};
 use super::servers::{Phase, Servers};
 use super::{brick_directories, random, resolve};
 
+/// The arguments of `volume create`.
+pub struct Creation {
+    pub name: String,
+    pub geometry: Geometry,
+    pub bricks: Vec<BrickSpec>,
+    pub thin_arbiter: Option<BrickSpec>,
+    pub force: bool,
+}
+
 /// Executes the commands that change a volume's state.
 pub struct VolumeAdmin {
     local: Arc<LocalServer>,
@@ -35,19 +44,12 @@ impl VolumeAdmin {
     }
 
     /// `volume create`: marks the bricks' directories and commits the new volume.
-    pub fn create(
-        &self,
-        pool: &Pool,
-        name: String,
-        geometry: Geometry,
-        bricks: &[BrickSpec],
-        thin_arbiter: Option<BrickSpec>,
-        force: bool,
-    ) -> Result<(), Refusal> {
+    pub fn create(&self, pool: &Pool, creation: Creation, loss: DataLoss) -> Result<(), Refusal> {
+        let Creation { name, geometry, bricks, thin_arbiter, force } = creation;
         if pool.volume(&name).is_ok() {
             return Refusal::new(format!("Volume {name} already exists"));
         }
-        let bricks = resolve::bricks(pool, self.local.id, bricks)?;
+        let bricks = resolve::bricks(pool, self.local.id, &bricks)?;
         let id = random::uuid();
         let new = NewVolume {
             name: name.clone(),
@@ -58,13 +60,17 @@ impl VolumeAdmin {
             password: random::uuid().to_string(),
             force,
             thin_arbiter,
+            brick_numbers: None,
         };
-        let change = Change::Create(Box::new(new));
-        self.proposer.check_readable_by_all(pool, &change)?;
+        self.proposer.check_readable_by_all(pool, &Change::Create(Box::new(new.clone())))?;
         self.proposer.check_majority(pool)?;
-        self.safety.check_new_bricks(&name, id, &bricks, Purpose::Founding)?;
+        let found = self.safety.check_new_bricks(&name, id, &bricks, Purpose::Founding)?;
+        // Preparing replaces the directories' volume ids, so they are judged first. Its refusals take precedence,
+        // because they have GlusterFS's wording.
+        let numbers = self.safety.check_founding(&new, found, loss);
         let checks = Checks::begin(None);
         brick_directories::with_prepared(&self.servers, &bricks, id, force, Phase::Staging, || {
+            let change = Change::Create(Box::new(NewVolume { brick_numbers: numbers?, ..new }));
             self.proposer.commit_checked(change, checks)
         })?;
         if !self.local.settings.prefers_ipv6 {

@@ -39,6 +39,7 @@ impl Site {
             password: String::new(),
             force: true,
             thin_arbiter: None,
+            brick_numbers: None,
         };
         site.apply(Change::Create(Box::new(volume)));
         site.start();

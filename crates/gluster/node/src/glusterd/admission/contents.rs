@@ -92,7 +92,7 @@ fn find_alias(local: &LocalServer, owner: Uuid, root: &Path) -> Option<String> {
     local.bricks(volume).find(|brick| inode(Path::new(&brick.path)) == Some(wanted)).map(Brick::to_string)
 }
 
-fn range_of(root: &Path) -> Option<[u8; 8]> {
+pub(super) fn range_of(root: &Path) -> Option<[u8; 8]> {
     let mut layout = [0_u8; 16];
     let len = rustix::fs::lgetxattr(root, LAYOUT, &mut layout).ok()?;
     layout.last_chunk().copied().filter(|range| len == layout.len() && *range != [0; 8])

@@ -8,12 +8,13 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use gluster_api::Brick;
+use gluster_api::{Brick, Volume};
 use gluster_format::brick::INTERNAL_DIR;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use xxhash_rust::xxh64::xxh64;
 
+use super::place::Place;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::random;
 use crate::glusterd::store_files::write_atomically;
@@ -86,10 +87,22 @@ impl<'a> ServiceRecord<'a> {
     }
 
     /// Records the directory of a running brick. A failure is only logged, because a brick must run on a full disk.
-    pub fn update(&self) {
-        if !self.is_current()
-            && let Err(error) = self.replace()
-        {
+    pub fn update(&self, volume: &Volume) {
+        if !self.is_current() {
+            self.log_failure(self.replace());
+        }
+        self.update_place(volume);
+    }
+
+    /// Records the brick's [`Place`] in its directory, unless another directory has taken that one's path.
+    pub fn update_place(&self, volume: &Volume) {
+        if self.is_current() {
+            self.log_failure(Place::record(volume, self.brick));
+        }
+    }
+
+    fn log_failure(&self, recorded: io::Result<()>) {
+        if let Err(error) = recorded {
             tracing::warn!("cannot record which disk serves as brick {}: {error}", self.brick);
         }
     }

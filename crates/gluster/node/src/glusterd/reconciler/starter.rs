@@ -28,8 +28,8 @@ const RETRY: Duration = Duration::from_secs(3);
 /// Each attempt holds up other changes, and on a hung disk it leaves a process that cannot exit.
 const SLOW_STARTS_MAX: u32 = 3;
 
-/// Whether the brick's replica set starts for the first time, in which case all its bricks are expected to be
-/// empty.
+/// Whether the brick's replica set starts for the first time. Its bricks are then empty, unless the volume was created
+/// from directories with files.
 fn is_first_start(old: Option<&Volume>, volume: &Volume, brick: &Brick) -> bool {
     let mut set = volume.sets().filter(|set| set.contains(brick)).flatten();
     old.is_some_and(|old| {
@@ -92,7 +92,7 @@ impl BrickStarter {
         // GlusterFS or an earlier release may have started them.
         for brick in running {
             if old.is_none() && brick_path::is_marked(&brick.path, volume.id) {
-                ServiceRecord::new(&self.local, volume.id, brick).update();
+                ServiceRecord::new(&self.local, volume.id, brick).update(volume);
             }
         }
         bricks.retain(|brick| {
@@ -122,7 +122,9 @@ impl BrickStarter {
             }
             match marked {
                 Err(error) => tracing::error!("brick {brick} cannot be started: {error}"),
-                Ok(()) if is_first_start(old, volume, brick) => self.start_or_log(volume, brick),
+                Ok(()) if is_first_start(old, volume, brick) && !self.marker.lacks_files(volume, brick) => {
+                    self.start_or_log(volume, brick);
+                }
                 Ok(()) => self.start_or_wait(volume, brick),
             }
         }

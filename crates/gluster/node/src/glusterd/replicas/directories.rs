@@ -2,12 +2,16 @@
 //! not answer is passed over: the command cannot prepare a directory there, and it checks its own bricks when it
 //! starts them.
 
+use std::sync::Arc;
+
 use gluster_api::{Brick, Refusal, Volume};
-use gluster_engine::pool::NewBrick;
+use gluster_engine::pool::{NewBrick, NewVolume};
 use uuid::Uuid;
 
-use super::{Inspection, ReplicaSafety};
-use crate::glusterd::admission::{self, Origin, Purpose};
+use super::{DataLoss, Inspection, ReplicaSafety};
+use crate::glusterd::admission::{self, Origin, Past, Purpose, founding};
+use crate::glusterd::parallel;
+use crate::glusterd::peers::{PeerReply, PeerRequest};
 
 /// How a brick returns from `reset-brick`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -21,14 +25,14 @@ pub enum Return {
 }
 
 impl ReplicaSafety {
-    /// Checks the directories of a new volume, or those that are to join one.
+    /// Checks each directory of a new volume, or each that is to join one. Returns what they hold.
     pub fn check_new_bricks(
         &self,
         name: &str,
         volume_id: Uuid,
         bricks: &[NewBrick],
         purpose: Purpose,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Vec<Option<Inspection>>, Refusal> {
         let unnumbered = |new: &NewBrick| Brick {
             server: new.server,
             host: new.host.clone(),
@@ -38,9 +42,38 @@ impl ReplicaSafety {
         };
         let found =
             self.inspector.inspect_directories(name, volume_id, bricks.iter().map(unnumbered).collect());
-        bricks.iter().zip(found).try_for_each(|(brick, found)| {
-            found.map_or(Ok(()), |found| admission::check(brick, &found.contents(), purpose))
-        })
+        bricks.iter().zip(&found).try_for_each(|(brick, found)| {
+            found.as_ref().map_or(Ok(()), |found| admission::check(brick, &found.contents(), purpose))
+        })?;
+        Ok(found)
+    }
+
+    /// Checks that the directories of a new volume go together, and returns its [`NewVolume::brick_numbers`]. `found`
+    /// is from [`Self::check_new_bricks`].
+    pub fn check_founding(
+        &self,
+        new: &NewVolume,
+        found: Vec<Option<Inspection>>,
+        loss: DataLoss,
+    ) -> Result<Option<Vec<u32>>, Refusal> {
+        let (servers, is_redundant) = (Arc::clone(&self.servers), new.geometry.set_size() > 1);
+        let may_have_old_servers = self.local.pool().protocol() == 0;
+        let pasts = parallel::map(new.bricks.iter().cloned().zip(found), move |(brick, found)| {
+            if found.as_ref().is_some_and(|found| found.contents().origin == Origin::Blank) {
+                return Ok(Past::default());
+            }
+            let has_entries = found.is_some_and(|found| found.has_entries);
+            match servers.request(brick.server, PeerRequest::ReadPast { path: brick.path.clone() }) {
+                Ok(PeerReply::Past(past)) => Ok(*past),
+                Ok(PeerReply::Refused(refusal)) => Refusal::new(format!("{brick} cannot be read: {refusal}")),
+                _ if may_have_old_servers && !(is_redundant && has_entries) => Ok(Past::default()),
+                _ => Refusal::new(format!(
+                    "{brick} may have files, and its server does not say whose. Connect it, and upgrade it if it runs \
+                     an earlier release"
+                )),
+            }
+        });
+        founding::check(new, &pasts.into_iter().collect::<Result<Vec<_>, _>>()?, loss)
     }
 
     /// Checks the directory that `reset-brick … commit` puts into service.

@@ -184,7 +184,7 @@ fn gfids_in(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<Uuid
 }
 
 /// A path that reaches an inode of the brick at `root` without following a final symbolic link.
-pub(super) fn disk_path(root: &Path, gfid: &Gfid) -> PathBuf {
+pub fn disk_path(root: &Path, gfid: &Gfid) -> PathBuf {
     root.join(directory_path(root, gfid).unwrap_or_else(|| handle(gfid).into()))
 }
 
