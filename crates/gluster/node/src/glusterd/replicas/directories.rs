@@ -8,6 +8,7 @@ use gluster_api::{Brick, Refusal, Volume};
 use gluster_engine::pool::{NewBrick, NewVolume};
 use uuid::Uuid;
 
+use super::inspection::Vacancy;
 use super::{DataLoss, Inspection, ReplicaSafety};
 use crate::glusterd::admission::{self, Origin, Past, Purpose, founding};
 use crate::glusterd::parallel;
@@ -102,7 +103,14 @@ impl ReplicaSafety {
     pub fn explain_stopped(&self, volume: &Volume, bricks: Vec<Brick>) -> Vec<Refusal> {
         let found = self.inspector.inspect_directories(&volume.name, volume.id, bricks.clone());
         let objection = |(brick, found): (&Brick, Option<Inspection>)| {
-            admission::check(brick, &found?.contents(), Purpose::of_brick_in(volume)).err()
+            let found = found?;
+            if found.vacancy == Some(Vacancy::NoDirectory) {
+                return Some(Refusal(format!(
+                    "The directory of {brick} does not exist. Mount its disk, or use 'gluster volume reset-brick' if the \
+                     disk is new"
+                )));
+            }
+            admission::check(brick, &found.contents(), Purpose::of_brick_in(volume)).err()
         };
         bricks.iter().zip(found).filter_map(objection).collect()
     }
