@@ -1,4 +1,5 @@
 //! The failures after which a command may have had an effect. After any other [`Refusal`], it has had none.
+//! Also the warning with which a command succeeds that has not reached every brick.
 //!
 //! The text tells them apart, because that is all that the tools of earlier releases pass on.
 
@@ -13,6 +14,22 @@ use crate::{Refusal, Request};
 const UNKNOWN: &str = "It is unknown whether this command has taken effect, and it may still do so";
 
 const PARTIAL: &str = "This command has taken effect only in part";
+
+const WARNING: &str = "Warning: the pool has this change, but not every brick is known to follow it.";
+
+/// Adds to the remark of a command that has succeeded which servers have not confirmed its effect.
+pub fn add_warning(remark: &mut Option<String>, servers: &str) {
+    let before = remark.take().map(|remark| remark + "\n").unwrap_or_default();
+    *remark = Some(format!("{before}{WARNING}\n{servers}"));
+}
+
+/// Reverses [`add_warning`], and returns the whole warning.
+pub fn take_warning(remark: &mut Option<String>) -> Option<String> {
+    let text = remark.as_mut()?;
+    let warning = text.split_off(text.find(WARNING)?);
+    *remark = text.strip_suffix('\n').map(str::to_owned);
+    Some(warning)
+}
 
 /// The failure of a command whose outcome is not known. `advice` says how to find it out.
 pub fn unknown(reason: impl Display, advice: impl Display) -> Refusal {

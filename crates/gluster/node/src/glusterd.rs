@@ -18,6 +18,7 @@ mod brick_path;
 mod brick_supervisor;
 mod commands;
 mod configuration;
+mod confirmation;
 mod consensus;
 mod daemon;
 mod detached;

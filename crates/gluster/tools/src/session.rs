@@ -59,7 +59,7 @@ impl Cli {
         self.options.is_forced || self.is_era_2013
     }
 
-    /// Sends a request on a new connection and returns the response.
+    /// Sends a request on a new connection and returns the response. Prints its warning, if it has one.
     ///
     /// # Errors
     /// If `glusterd` is unreachable or does not respond in time.
@@ -67,11 +67,17 @@ impl Cli {
         let path = control_socket(&self.options.socket);
         let mut client = Client::connect(&path, Duration::from_secs(5)).map_err(connection_failure)?;
         let _ = client.set_answer_timeout(Some(self.options.timeout.unwrap_or(TIMEOUT)));
-        let response = if self.options.accepts_loss {
+        let mut response = if self.options.accepts_loss {
             client.call(&Request::AcceptingLoss(Box::new(request.clone())))
         } else {
             client.call(request)
         };
+        if let Ok(Response::Done { remark }) = &mut response
+            && !request.is_query()
+            && let Some(warning) = outcome::take_warning(remark)
+        {
+            eprintln!("{warning}");
+        }
         response.map_err(
             |error| {
                 if request.is_query() { connection_failure(error) } else { command_failure(error) }

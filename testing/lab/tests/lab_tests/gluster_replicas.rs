@@ -298,6 +298,36 @@ fn a_volume_that_is_created_again_heals_in_the_right_direction() {
     assert_eq!(lab.inside("a", "mount -t glusterfs a:/v /v && cat /v/f && umount /v"), "dispersed\n");
 }
 
+#[test]
+fn a_command_names_the_server_that_it_has_not_reached() {
+    if !can_run("a_command_names_the_server_that_it_has_not_reached") {
+        return;
+    }
+    let lab = servers("unreached", &["a", "b", "c"]);
+    lab.inside("a", "gluster peer probe b && gluster peer probe c && gluster volume create v c:/bricks/1");
+    assert_eq!(gluster(&lab, "a", "volume start v 2>&1"), "volume start: v: success\n");
+    lab.inside("c", STOP_GLUSTERD);
+    lab.wait_until(TIMEOUT, "a", "gluster volume set v user.majority yes");
+    let unconfirmed = "c has not confirmed this change";
+    for words in ["set v features.read-only on", "reset v", "profile v start"] {
+        let output = gluster(&lab, "a", &format!("volume {words} 2>&1 >/dev/null"));
+        assert!(output.contains(unconfirmed), "{words}: {output}");
+    }
+    let output = lab.expect_status("a", &format!("{GLUSTER} volume stop v"), 1);
+    assert!(output.contains("only in part") && output.contains(unconfirmed), "{output}");
+    assert!(gluster(&lab, "a", "volume stop v force 2>&1").contains("accept their writes"));
+    for status in ["gluster volume status v", "lockstep status"] {
+        lab.wait_until(
+            TIMEOUT,
+            "a",
+            &format!("({status} 2>&1; true) | grep 'may still be running, because'"),
+        );
+    }
+    lab.inside("c", START_GLUSTERD);
+    lab.wait_until(TIMEOUT, "a", &format!("test \"$({GLUSTER} volume stop v force 2>&1 | wc -l)\" = 1"));
+    lab.wait_until(TIMEOUT, "c", "! grep -qs 'glusterfs[d]' /proc/[0-9]*/cmdline");
+}
+
 /// Provokes a race: runs the `gluster` command `words`, which removes `brick`, and runs the shell command
 /// `write` after that command's first safety check. The brick is stopped with SIGSTOP, so the command blocks
 /// while it waits for the brick to exit. Its SIGTERM is bit 0x4000 of the pending signals, which may include a SIGHUP.

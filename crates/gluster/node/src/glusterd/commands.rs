@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use gluster_api::{Geometry, Refusal, Request, Response, Volume};
+use gluster_api::{Geometry, Refusal, Request, Response, Volume, outcome};
 use gluster_engine::pool::Change;
 
 use super::adoption::Adoption;
 use super::brick_access::BrickSignal;
 use super::brick_changes::{BrickChanges, Expansion};
+use super::confirmation::{Confirmation, Intent};
 use super::consensus::Consensus;
 use super::geo::GeoAdmin;
 use super::healing::Healing;
@@ -39,6 +40,7 @@ pub struct Commands {
     pub(super) proposer: Arc<Proposer>,
     pub(super) queries: Arc<Queries>,
     pub(super) healing: Arc<Healing>,
+    pub(super) confirmation: Confirmation,
     pub(super) maintenance: Maintenance,
     pub(super) volumes: VolumeAdmin,
     pub(super) options: OptionChanges,
@@ -66,12 +68,21 @@ impl Commands {
             self.consensus.refresh();
         }
         let opened = self.geo.opened_by(&request);
+        let intent = Intent::of(&request).filter(|_| self.consensus.is_member());
+        let before = self.local.pool();
         let mut response = self.execute(request, DataLoss::Refused).unwrap_or_else(|refusal| {
             tracing::info!("refused: {refusal}");
             Response::Refused(refusal)
         });
         if let (Some(opening), Response::Done { remark: remark @ None }) = (opened, &mut response) {
             *remark = self.geo.complete_failover(&opening);
+        }
+        if let (Some(intent), Response::Done { remark }) = (intent, &mut response) {
+            match self.confirmation.collect(&intent, &before) {
+                Ok(None) => {}
+                Ok(Some(warning)) => outcome::add_warning(remark, &warning),
+                Err(refusal) => response = Response::Refused(refusal),
+            }
         }
         if let Some(Err(error)) =
             command.map(|command| history::record(&self.local.settings.logs, &command, &response))

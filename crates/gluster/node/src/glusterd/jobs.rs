@@ -10,6 +10,7 @@ use super::brick_access::BrickAccess;
 use super::brick_changes::BrickChanges;
 use super::brick_supervisor::BrickSupervisor;
 use super::commands::Commands;
+use super::confirmation::Confirmation;
 use super::consensus::{Committed, Consensus, Envelope, RaftHost};
 use super::geo::{GeoAdmin, GeoParticipant, GeoSupervisor, Relays};
 use super::healing::Healing;
@@ -344,7 +345,7 @@ impl LocalJobs {
     fn snapshot_housekeeping(&self, servers: &Arc<Servers>, proposer: &Arc<Proposer>) -> Arc<Housekeeping> {
         let (local, servers, proposer) = (self.local.clone(), servers.clone(), proposer.clone());
         let (peer_monitor, participant) = (self.peer_monitor.clone(), self.snapshot_participant.clone());
-        let queries = Arc::new(Queries::new(local.clone(), servers.clone()));
+        let queries = Arc::new(Queries::new(local.clone(), servers.clone(), self.peer_monitor.clone()));
         let admin = SnapshotAdmin::new(
             local.clone(),
             servers.clone(),
@@ -365,7 +366,7 @@ impl LocalJobs {
         snapshots: Arc<SnapshotAdmin>,
     ) -> Commands {
         let local = &self.local;
-        let queries = Arc::new(Queries::new(local.clone(), servers.clone()));
+        let queries = Arc::new(Queries::new(local.clone(), servers.clone(), self.peer_monitor.clone()));
         let healing = Arc::new(Healing::new(servers.clone(), queries.clone()));
         let safety =
             ReplicaSafety::new(local.clone(), self.inspector.clone(), servers.clone(), healing.clone());
@@ -421,6 +422,7 @@ impl LocalJobs {
             local: local.clone(),
             consensus: self.consensus.clone(),
             volfiles: self.volfiles.clone(),
+            confirmation: Confirmation::new(local.clone(), servers.clone(), self.peer_monitor.clone()),
             servers,
             proposer,
             queries,

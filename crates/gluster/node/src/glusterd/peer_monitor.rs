@@ -2,6 +2,7 @@
 //! waits for the network.
 
 use std::collections::HashMap;
+use std::io::ErrorKind::{TimedOut, WouldBlock};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +50,7 @@ struct PeerPoll {
     /// When glusterd sent this peer the status request that is still unanswered, if there is one.
     sent_at: Option<Instant>,
     has_failed: bool,
+    has_timed_out: bool,
     /// Why the last poll failed, if that was because of TLS.
     tls_error: Option<tls::Error>,
     is_encrypted: Option<bool>,
@@ -75,6 +77,18 @@ impl PeerMonitor {
     /// `pool` requires. From now on, any of them that is not running counts as down.
     pub fn record_reconciled(&self, pool: &Arc<Pool>) {
         self.state.lock().reconciled = Arc::clone(pool);
+    }
+
+    /// The latest configuration that this server's files and processes follow.
+    pub fn reconciled(&self) -> Arc<Pool> {
+        Arc::clone(&self.state.lock().reconciled)
+    }
+
+    /// Whether a request to the peer is likely to end only with a timeout.
+    pub fn is_silent(&self, server: Uuid) -> bool {
+        self.state.lock().peers.get(&server).is_some_and(|peer| {
+            peer.has_timed_out || peer.sent_at.is_some_and(|at| at.elapsed() > REPLY_TIMEOUT)
+        })
     }
 
     /// Whether a brick or self-heal daemon of `volume` should be running by now, and so counts as down if it
@@ -132,8 +146,11 @@ impl PeerMonitor {
                 PeerPoll { down_bricks, is_encrypted: Some(is_encrypted), ..PeerPoll::default() }
             }
             failed => {
-                let tls_error = failed.err().and_then(|why| tls::Error::within(&why).cloned());
-                PeerPoll { has_failed: true, tls_error, ..PeerPoll::default() }
+                let error = failed.err();
+                let has_timed_out =
+                    error.as_ref().is_some_and(|why| matches!(why.kind(), TimedOut | WouldBlock));
+                let tls_error = error.and_then(|why| tls::Error::within(&why).cloned());
+                PeerPoll { has_failed: true, has_timed_out, tls_error, ..PeerPoll::default() }
             }
         };
         let known = self.tls_error(server).map(|why| why.to_string());

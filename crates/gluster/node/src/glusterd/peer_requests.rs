@@ -6,9 +6,11 @@ use std::time::Duration;
 use gluster_api::Refusal;
 use gluster_engine::pool::PROTOCOL;
 use threads::Instant;
+use uuid::Uuid;
 
 use super::brick_access::BrickAccess;
 use super::brick_supervisor::BrickSupervisor;
+use super::configuration::SETTLE_TIMEOUT;
 use super::consensus::Consensus;
 use super::geo::GeoParticipant;
 use super::local_server::LocalServer;
@@ -61,6 +63,24 @@ impl PeerRequests {
         while self.local.pool().volume(name).is_err() && Instant::now() < deadline {
             threads::sleep(LAG_POLL);
         }
+    }
+
+    fn confirm_volumes(&self, versions: &[(Uuid, u32)]) -> Result<(), Refusal> {
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        for &(id, version) in versions {
+            let has_followed = || {
+                let pool = self.peer_monitor.reconciled();
+                let volume = pool.volumes.iter().find(|volume| volume.id == id && volume.version >= version);
+                volume.is_some_and(|volume| self.store.has_written(volume))
+            };
+            while !has_followed() {
+                if Instant::now() >= deadline {
+                    return Refusal::new("its glusterd has not applied it in time; see the log there");
+                }
+                threads::sleep(LAG_POLL);
+            }
+        }
+        Ok(())
     }
 
     /// Executes a request from a peer, or from this server itself.
@@ -148,6 +168,7 @@ impl PeerRequests {
                 Ok(past) => PeerReply::Past(Box::new(past)),
                 Err(error) => PeerReply::Refused(Refusal(error.to_string())),
             },
+            PeerRequest::ConfirmVolumes { versions } => done(self.confirm_volumes(&versions)),
             PeerRequest::DirtyInodes { volume, path, after } => {
                 replicas::local_dirty_inodes(&self.local, &volume, &path, after)
             }

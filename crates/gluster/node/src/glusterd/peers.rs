@@ -267,6 +267,11 @@ pub enum PeerRequest {
     ReadPast {
         path: String,
     },
+    /// Waits until the server's files and processes follow these versions of the volumes with these ids. Needs
+    /// protocol 1.
+    ConfirmVolumes {
+        versions: Vec<(Uuid, u32)>,
+    },
     /// Lists the lowest gfids above `after` in a brick's heal index.
     DirtyInodes {
         volume: String,

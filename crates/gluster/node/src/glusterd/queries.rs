@@ -14,7 +14,9 @@ use gluster_engine::pool::{NewBrick, Pool};
 use threads::Instant;
 
 use super::configuration::SETTLE_TIMEOUT;
+use super::confirmation;
 use super::local_server::LocalServer;
+use super::peer_monitor::PeerMonitor;
 use super::peers::{PeerReply, PeerRequest};
 use super::servers::Servers;
 
@@ -25,18 +27,22 @@ const POLL: Duration = Duration::from_millis(50);
 pub struct Queries {
     local: Arc<LocalServer>,
     servers: Arc<Servers>,
+    peer_monitor: Arc<PeerMonitor>,
 }
 
 impl Queries {
-    pub fn new(local: Arc<LocalServer>, servers: Arc<Servers>) -> Self {
-        Self { local, servers }
+    pub fn new(local: Arc<LocalServer>, servers: Arc<Servers>, peer_monitor: Arc<PeerMonitor>) -> Self {
+        Self { local, servers, peer_monitor }
     }
 
     /// `volume status`: the bricks in volume order, then the daemons, this server's first.
     pub fn status(&self, pool: &Pool, name: &str, in_depth: bool) -> Result<Vec<ProcessStatus>, Refusal> {
         let volume = pool.volume(name)?;
         if volume.state != VolumeState::Started {
-            return Refusal::new(format!("Volume {name} is not started"));
+            let doubt =
+                confirmation::doubt_about_stop(volume, |id| self.peer_monitor.down_bricks(id).is_some());
+            let doubt = doubt.map(|doubt| format!("\nWarning: {doubt}")).unwrap_or_default();
+            return Refusal::new(format!("Volume {name} is not started{doubt}"));
         }
         let mut all = self.processes_of(volume, in_depth);
         let position = |process: &ProcessStatus| match &process.role {

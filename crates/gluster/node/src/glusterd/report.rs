@@ -17,12 +17,12 @@ use uuid::Uuid;
 
 use super::consensus::Consensus;
 use super::geo::GeoParticipant;
-use super::holding;
 use super::local_server::LocalServer;
 use super::peer_monitor::PeerMonitor;
 use super::rebalance_processes::RebalanceProcesses;
 use super::self_heal_daemon::SelfHealDaemon;
 use super::snapshots::SnapshotWatch;
+use super::{confirmation, holding};
 
 /// Maps the UUID of each reachable server in the trusted pool to those of its bricks that are down.
 type DownBricks = HashMap<Uuid, Vec<String>>;
@@ -123,7 +123,9 @@ impl Reporter {
         raise_unsupported_settings(&mut subject, volume.findings(), volume.unknown_keys());
         self.check_snapshot_bricks(&mut subject, volume);
         if volume.state != VolumeState::Started {
-            subject.raise(&condition::VOLUME_STOPPED, "it is not started");
+            let doubt = confirmation::doubt_about_stop(volume, |server| servers.contains_key(&server));
+            let doubt = doubt.map(|doubt| format!(", but {doubt}")).unwrap_or_default();
+            subject.raise(&condition::VOLUME_STOPPED, format!("it is not started{doubt}"));
             return subject;
         }
         check_bricks(&mut subject, volume, servers);

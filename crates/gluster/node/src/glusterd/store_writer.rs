@@ -69,15 +69,20 @@ impl StoreWriter {
         pool.volumes.iter().try_for_each(|volume| self.write_volume(volume, pool.release()))
     }
 
+    /// Whether the volume's files are of this version or a later one.
+    pub fn has_written(&self, volume: &Volume) -> bool {
+        self.stored_version(volume) >= Some(volume.version)
+    }
+
+    fn stored_version(&self, volume: &Volume) -> Option<u32> {
+        let info = store_files::read(&self.local.settings.volume_directory(&volume.name).join("info"))
+            .unwrap_or_default();
+        info.get("version")?.parse().ok().filter(|_| info.get("volume-id") == Some(&volume.id.to_string()))
+    }
+
     fn write_volume(&self, volume: &Volume, release: Release) -> io::Result<()> {
         // The files of a held volume stay untouched until the pool commits a change to it, such as a repair.
-        let is_stored = || {
-            let info = store_files::read(&self.local.settings.volume_directory(&volume.name).join("info"))
-                .unwrap_or_default();
-            info.get("version") == Some(&volume.version.to_string())
-                && info.get("volume-id") == Some(&volume.id.to_string())
-        };
-        if !volume.is_held(Component::Clients) || !is_stored() {
+        if !volume.is_held(Component::Clients) || self.stored_version(volume) != Some(volume.version) {
             self.write_files(volume, release)?;
         }
         self.rebalance.reconcile(&volume.name)
