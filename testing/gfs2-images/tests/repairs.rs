@@ -191,6 +191,19 @@ fn one_damaged_field_of_an_indirect_blocks_header_costs_no_block() {
 }
 
 #[test]
+fn a_file_with_the_type_of_a_link_or_a_special_file_gets_its_own_back() {
+    const TYPE_AT: u64 = 42;
+    let all = Inventory::of(&PLAIN.disk);
+    let file = files_of_height(&PLAIN.disk, 3)[0];
+    for wrong in [0xa0, 0xc0, 0x10] {
+        let disk = PLAIN.disk.copy();
+        let permissions = block(&disk, file)[TYPE_AT as usize] & 0x0f;
+        disk.write_at(&[wrong | permissions], file * 4096 + TYPE_AT).unwrap();
+        assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all), "{wrong:#x}");
+    }
+}
+
+#[test]
 fn a_wrong_height_costs_no_block() {
     const HEIGHT_AT: u64 = 138;
     let all = Inventory::of(&PLAIN.disk);

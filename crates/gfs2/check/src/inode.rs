@@ -94,25 +94,36 @@ impl<B: AsRef<[u8]> + AsMut<[u8]>> Inode<B> {
         if inode.dinode().nlink == 0 {
             inode.correct("di_nlink", |dinode| &mut dinode.nlink, 1.into());
         }
-        inode.correct_type();
+        inode.correct_type(geometry);
         if !inode.dinode().is_directory() {
             inode.correct_shape(geometry);
         }
         Some(inode)
     }
 
-    /// Only a directory counts entries, and no user can set that field.
-    fn correct_type(&mut self) {
+    /// Only a directory counts entries, and no user can set that field. Only a regular file has contents that are not the
+    /// target of a link.
+    fn correct_type(&mut self, geometry: &Geometry) {
         let dinode = *self.dinode();
         let starts_with_dot =
             Dirent::ref_from_prefix(self.body()).is_ok_and(|(first, _)| first.inum == dinode.num);
         let has_entries = dinode.entries != 0;
         let is_like_directory = dinode.flags().contains(Flags::EXHASH) || starts_with_dot;
-        let kind = match dinode.file_type() {
-            _ if has_entries && is_like_directory => FileType::Directory,
-            Some(FileType::Directory) if !has_entries && !is_like_directory => FileType::Regular,
-            stated => stated.unwrap_or(FileType::Regular),
+        // With a wrong size or height, a link still has no block of data.
+        let is_like_target = || {
+            let has_data_blocks = dinode.height != 0 && dinode.blocks > 1 + u64::from(dinode.eattr != 0);
+            !has_data_blocks || dinode.size <= geometry.stuffed_bytes_max as u64
         };
+        let kind =
+            match dinode.file_type() {
+                _ if has_entries && is_like_directory => FileType::Directory,
+                Some(FileType::Directory) if !has_entries && !is_like_directory => FileType::Regular,
+                Some(FileType::Symlink) if !is_like_target() => FileType::Regular,
+                Some(
+                    FileType::Fifo | FileType::Socket | FileType::CharacterDevice | FileType::BlockDevice,
+                ) if dinode.size != 0 && self.body().iter().any(|byte| *byte != 0) => FileType::Regular,
+                stated => stated.unwrap_or(FileType::Regular),
+            };
         self.correct(
             "di_mode",
             |dinode| &mut dinode.mode,
