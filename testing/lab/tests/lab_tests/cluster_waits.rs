@@ -442,7 +442,21 @@ fn a_service_that_was_started_during_maintenance_is_found() {
     let lab = start("by-hand", 2, "a", "");
     lab.inside("b", "crm -w resource stop db && crm -w maintenance on && touch /run/db");
     assert!(lab.expect_status("a", "crm -w resource stop db", 1).contains("db is in maintenance"));
+    assert!(lab.expect_status("a", "crm -w node standby b", 1).contains("db is in maintenance"));
     lab.inside("b", &format!("crm -w maintenance off && ! {RUNS}"));
+    lab.inside("b", "crm -w node maintenance b");
+    assert!(lab.expect_status("a", "crm -w resource stop db", 1).contains("b is in maintenance"));
+}
+
+#[test]
+fn crm_fails_if_the_fencing_that_it_has_waited_for_fails() {
+    if !can_run("crm_fails_if_the_fencing_that_it_has_waited_for_fails") {
+        return;
+    }
+    let lab = start("unfenced", 2, "a", DEVICE);
+    ["a", "b"].into_iter().for_each(|server| drop(lab.inside(server, "touch /run/broken")));
+    assert!(lab.expect_status("a", "crm -w node fence b", 1).contains("cannot fence b"));
+    assert!(lab.inside("a", "crm node fence b 2>&1").contains("may yet fail"));
 }
 
 #[test]

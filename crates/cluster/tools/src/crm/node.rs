@@ -26,12 +26,28 @@ pub fn run(command: &Node, options: Options) -> CommandResult {
         Node::Fence { .. } | Node::Clearstate { .. } if manager::file().is_some() => {
             Err("this needs a running cluster, but the CIB is a file".into())
         }
-        Node::Fence { node } => Ok(manager::call(&Request::Fence { node: node.clone() }).map(drop)?),
+        Node::Fence { node } => fence(node, options.wait),
         Node::Clearstate { node } => {
             clear_state(crate::tool::node_name(node.as_deref()).map_err(|why| why.message)?, options.force)
         }
         Node::Show { node } => show(node.as_deref()),
     }
+}
+
+/// The manager answers before the fencing has begun, and the fencer once it has ended.
+fn fence(node: &str, waits: bool) -> CommandResult {
+    if waits {
+        let is_off = Snapshot::load()?.configuration().options.fence_action == "off";
+        return delegate(
+            stonith_admin,
+            [if is_off { "--fence" } else { "--reboot" }.to_owned(), node.to_owned()],
+        );
+    }
+    manager::call(&Request::Fence { node: node.to_owned() })?;
+    eprintln!(
+        "The fencing of {node} is requested, and may yet fail. `crm status` shows the outcome; `crm -w` waits for it"
+    );
+    Ok(())
 }
 
 fn clear_state(node: String, is_forced: bool) -> CommandResult {

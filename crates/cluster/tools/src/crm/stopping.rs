@@ -32,17 +32,23 @@ impl Stop<'_> {
         }
     }
 
-    fn covers(self, configuration: &Configuration, id: &str, node: &str) -> bool {
+    fn concerns(self, node: &str) -> bool {
         match self {
-            Self::Resources(ids) => {
+            Self::Resources(_) => true,
+            Self::ResourcesOn(_, name) => name.eq_ignore_ascii_case(node),
+            Self::Nodes(names) => names.iter().any(|name| name.eq_ignore_ascii_case(node)),
+        }
+    }
+
+    fn covers(self, configuration: &Configuration, id: &str, node: &str) -> bool {
+        let is_named = match self {
+            Self::Resources(ids) | Self::ResourcesOn(ids, _) => {
                 let mut named = ids.iter().flat_map(|own| configuration.primitives_of(own));
                 configuration.primitive(id).is_some_and(|primitive| named.any(|own| own.id == primitive.id))
             }
-            Self::ResourcesOn(ids, name) => {
-                name.eq_ignore_ascii_case(node) && Self::Resources(ids).covers(configuration, id, node)
-            }
-            Self::Nodes(names) => names.iter().any(|name| name.eq_ignore_ascii_case(node)),
-        }
+            Self::Nodes(_) => true,
+        };
+        is_named && self.concerns(node)
     }
 
     /// A sentence for each instance that may still be active.
@@ -50,8 +56,15 @@ impl Stop<'_> {
         let configuration = snapshot.configuration();
         let mut lines = match self {
             Self::Resources(ids) | Self::ResourcesOn(ids, _) => unmonitored(snapshot, ids),
-            Self::Nodes(_) => Vec::new(),
+            Self::Nodes(_) => {
+                unmonitored(snapshot, &Vec::from_iter(configuration.primitives().map(|own| own.id.clone())))
+            }
         };
+        let paused =
+            snapshot.state().nodes.iter().filter(|node| node.is_in_maintenance && self.concerns(&node.name));
+        lines.extend(paused.map(|node| {
+            format!("{} is in maintenance, so the cluster does not check what runs there", node.name)
+        }));
         for (node, report) in &status.reports {
             let covered = report.iter().filter(|(id, _)| self.covers(configuration, id, node));
             lines.extend(covered.filter_map(|(id, instance)| why_active(snapshot, id, node, instance)));
