@@ -553,6 +553,25 @@ fn an_empty_brick_waits_for_its_replica() {
 }
 
 #[test]
+fn a_heal_keeps_a_file_that_was_in_the_directory_before_the_volume() {
+    if !can_run("a_heal_keeps_a_file_that_was_in_the_directory_before_the_volume") {
+        return;
+    }
+    let lab = servers("inherited", &["a"]);
+    lab.inside("a", "mkdir /bricks/1 && echo precious > /bricks/1/report");
+    gluster(&lab, "a", "volume create v replica 3 a:/bricks/1 a:/bricks/2 a:/bricks/3 force");
+    gluster(&lab, "a", "volume set v cluster.granular-entry-heal off");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && echo first > /v/first");
+    await_healed(&lab, "a", 3);
+    gluster(&lab, "a", "volume reset-brick v a:/bricks/1 start");
+    lab.inside("a", "echo missed > /v/missed");
+    gluster(&lab, "a", "volume reset-brick v a:/bricks/1 a:/bricks/1 commit force");
+    await_healed(&lab, "a", 3);
+    assert_eq!(lab.inside("a", "cat /bricks/1/missed /bricks/1/report; umount /v"), "missed\nprecious\n");
+}
+
+#[test]
 fn overlapping_direct_writes_leave_the_replicas_equal() {
     if !can_run("overlapping_direct_writes_leave_the_replicas_equal") {
         return;

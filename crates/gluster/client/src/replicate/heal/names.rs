@@ -119,7 +119,9 @@ impl NameHeal<'_> {
             // one. A healer's half-made copy differs in that it blames itself.
             let is_foreign = with_gfid(&vote.lookups[sink]).is_none()
                 && old.is_some_and(|old| !old.blames(sink, TransactionType::Metadata));
-            if !(is_foreign && wanted.is_none() && vote.sources.contains(sink)) {
+            // No client has seen it, so none has removed it. Only an empty one can be the remnant of a create.
+            let has_contents = old.is_some_and(|old| old.kind() != DIRECTORY && old.attributes.size > 0);
+            if !(is_foreign && wanted.is_none() && (has_contents || vote.sources.contains(sink))) {
                 let old = old
                     .map(|copy| Loser { copy, is_discarded: plan.discarded.contains(&copy.attributes.gfid) });
                 self.replace_entry(job, sink, &vote.entry.1, old, wanted).await?;
