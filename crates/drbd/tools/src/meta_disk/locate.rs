@@ -126,8 +126,8 @@ fn without_record(disk: &MetaDisk, force: bool) -> Result<Option<Found>, Failed>
             let (path, minor) =
                 (disk.path.display(), disk.minor.map_or("-".to_owned(), |minor| minor.to_string()));
             eprintln!(
-                "{path} has meta data for a disk of {} bytes, with the current UUID {:016X}, but this node has no record of \
-                 that disk. Nothing was changed.\n\
+                "{path} has meta data for a disk of {} bytes, with the current UUID {:016X}, but this node \
+                 has no record of that disk. Nothing was changed.\n\
                  If the disk had that size, run `drbdmeta --force {minor} v08 {path} internal check-resize`.",
                 layout.md_offset_bytes + BLOCK_BYTES,
                 block.uuids[0]
