@@ -30,6 +30,10 @@ pub fn prefix(volume: &Volume) -> String {
 
 impl Copies {
     pub fn asked(&mut self, request: &Request) {
+        // The manual of release 0.3.0 prints `commit force` for a new disk, so that only warns of the lost files.
+        if let Request::CommitBrick { old, force: true, .. } = request {
+            self.emptied.retain(|(_, brick)| *old != brick.into());
+        }
         let Request::AcceptingLoss(request) = request else { return };
         self.emptied.retain(|(name, brick)| match &**request {
             Request::Start { volume, .. } => volume != name,
