@@ -202,6 +202,12 @@ impl Resizer<'_> {
         let Some(disk) = &device.disk else { return Ok(None) };
         let layout = match al {
             Some(al) => Layout::of(disk.placement, disk.sizes, al).map_err(|_| code::MD_LAYOUT_NO_FIT)?,
+            // The peer computes the size from the capacity that the handshake has offered, and is told no other.
+            None if state.conn == C::WFReportParams
+                && disk.present_layout().usable_sectors > disk.capacity_sectors() =>
+            {
+                disk.layout
+            }
             None => disk.present_layout(),
         };
         let own = layout.usable_sectors;

@@ -56,6 +56,26 @@ impl Pair {
 }
 
 #[test]
+fn a_disk_that_has_grown_while_attached_keeps_the_size_that_its_handshake_has_offered() {
+    let mut pair = Pair::in_sync(1);
+    let before = pair.sizes();
+    for n in 0..2 {
+        assert_eq!(pair.run_command(n, AdminCommand::Disconnect { force: true }), 0);
+        pair.disk_is(n, LARGE);
+    }
+    // This moves the metadata of node 0, which then offers more than node 1.
+    assert_eq!(pair.run_command(0, resize(PLAIN)), 0);
+    for n in 0..2 {
+        pair.connect(n, Default::default());
+    }
+    pair.until((C::Connected, D::UpToDate, D::UpToDate));
+    pair.settle_all();
+    assert_eq!(pair.sizes(), before);
+    assert_eq!(pair.run_command(0, resize(PLAIN)), 0);
+    pair.until_holds(|pair| pair.sizes() == [usable(LARGE); 2]);
+}
+
+#[test]
 fn both_grow_and_only_what_is_new_is_synced() {
     for seed in 0..20 {
         for (initiator, clean) in [(0, false), (1, false), (0, true)] {
