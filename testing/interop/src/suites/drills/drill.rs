@@ -143,6 +143,7 @@ impl<'a, S: Subject> Drill<'a, S> {
             writeln!(self.transcript, "-- with a mistake: {mistake:?}")?;
             self.is_undisturbed = false;
         }
+        let ends_in_power_cut = steps.last().is_some_and(|step| matches!(step.action, Action::PowerCycle(_)));
         for (fault, step) in episode.arrange(steps) {
             if let Some(fault) = fault {
                 self.is_undisturbed = false;
@@ -152,6 +153,8 @@ impl<'a, S: Subject> Drill<'a, S> {
             }
             self.take(&step)?;
         }
+        // That is a fault for the next procedure, because only a recovery starts the daemons again.
+        self.is_undisturbed &= !ends_in_power_cut;
         Ok(())
     }
 
