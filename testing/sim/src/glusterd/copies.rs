@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use gluster_api::rebalance::RemovalStep;
-use gluster_api::{Brick, Request, Volume};
+use gluster_api::{Brick, Request, Response, Volume};
 use gluster_engine::pool::{Change, Pool};
 
+use super::answers::Claim;
 use super::machine::{Site, directories_on, locate};
 use super::replicas::{files_in, files_of};
 
@@ -21,6 +22,8 @@ pub struct Copies {
     destroyed: BTreeSet<String>,
     /// The bricks without replicas whose files a lost disk has taken, by volume, until a command accepts that.
     emptied: Vec<(String, Brick)>,
+    /// Those of them for which a `commit force` is running. It may serve the empty disk, but must warn of that.
+    forced: Vec<(String, Brick)>,
 }
 
 /// The prefix of the names of a volume's files.
@@ -30,9 +33,8 @@ pub fn prefix(volume: &Volume) -> String {
 
 impl Copies {
     pub fn asked(&mut self, request: &Request) {
-        // The manual of release 0.3.0 prints `commit force` for a new disk, so that only warns of the lost files.
         if let Request::CommitBrick { old, force: true, .. } = request {
-            self.emptied.retain(|(_, brick)| *old != brick.into());
+            self.forced.extend(self.emptied.extract_if(.., |(_, brick)| *old == (&*brick).into()));
         }
         let Request::AcceptingLoss(request) = request else { return };
         self.emptied.retain(|(name, brick)| match &**request {
@@ -50,6 +52,28 @@ impl Copies {
                 self.given_up.insert(old.to_string());
             }
             _ => {}
+        }
+    }
+
+    /// Fails if `commit force` has put an empty disk into service without a warning.
+    pub fn answered(
+        &mut self,
+        request: &Request,
+        claim: Claim,
+        response: Option<&Response>,
+    ) -> Result<(), String> {
+        let Request::CommitBrick { old, force: true, .. } = request else { return Ok(()) };
+        let forced = Vec::from_iter(self.forced.extract_if(.., |(_, brick)| *old == (&*brick).into()));
+        let has_warned = matches!(response, Some(Response::Done { remark: Some(text) }) if text.contains("no other brick has its files"));
+        match claim {
+            Claim::Done if !forced.is_empty() && !has_warned => {
+                Err(format!("{old} has lost its files without a warning"))
+            }
+            Claim::NoEffect => {
+                self.emptied.extend(forced);
+                Ok(())
+            }
+            _ => Ok(()),
         }
     }
 

@@ -370,8 +370,9 @@ impl World {
         };
         self.last_response = response;
         let result = self.answers.answered(request, self.last_claim, &self.site.pool());
+        let warned = self.copies.answered(request, self.last_claim, self.last_response.as_ref());
         let emptied = self.copies.check_emptied(&self.site);
-        self.check(result.and(emptied));
+        self.check(result.and(warned).and(emptied));
         let request = if let Request::AcceptingLoss(request) = request { request } else { request };
         if let Request::ResetBrick { volume, brick } = request {
             self.needs_repair |= self.last_claim != Claim::NoEffect;

@@ -134,8 +134,6 @@ fn through_faults(geometry: &str, options: &[&str]) -> anyhow::Result<()> {
     let sites = Sites::start(&[Lockstep; 3], Lockstep, geometry, options)?;
     let (pool, secondary) = (sites.pool(), sites.secondary());
     sites.begin()?;
-    // Until its first comparison has ended, a session keeps every name whose removal a killed brick has not recorded.
-    sites.await_checkpoint(0, &sites.command())?;
     let outage = |seconds: u64| std::thread::sleep(Duration::from_secs(seconds));
     let kill_bricks = |server: usize, volume: &str| {
         pool.run(server, &format!("pkill -9 -x glusterfsd; sleep 4; gluster volume start {volume} force"))?;
