@@ -1,6 +1,7 @@
 //! Sends requests to `glusterd`, and asks the user for confirmation.
 
 use std::io::Write;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use control::{Client, ControlError};
@@ -12,6 +13,9 @@ use crate::command_line::Options;
 /// The defaults of `--timeout`.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const LONG_TIMEOUT: Duration = Duration::from_hours(24);
+
+/// After this time a command that is known to be slow says what it waits for.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Why a command failed, and where its message goes.
 #[derive(Debug)]
@@ -52,6 +56,24 @@ impl Cli {
             options: Options { timeout: self.options.timeout.or(Some(LONG_TIMEOUT)), ..self.options.clone() },
             ..*self
         }
+    }
+
+    /// Runs a command that takes a brick out of its set. `glusterd` first lists that brick, and gives up if this process exits.
+    pub fn comparing_bricks<T>(&self, run: impl FnOnce(&Self) -> T) -> T {
+        let (running, ended) = mpsc::channel::<()>();
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                if ended.recv_timeout(SILENCE_MAX) == Err(RecvTimeoutError::Timeout) {
+                    eprintln!(
+                        "Still waiting for glusterd. It first checks that the other bricks have all files of this one, \
+                         which takes about as long as listing them"
+                    );
+                }
+            });
+            let outcome = run(&self.without_default_timeout());
+            drop(running);
+            outcome
+        })
     }
 
     /// Whether the checks on brick placement are skipped without `force`: with `--wignore`, and in 2013 mode.

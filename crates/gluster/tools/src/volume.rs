@@ -330,7 +330,7 @@ fn execute_on_brick(gluster: &Cli, request: &Request, command: &str, what: &str)
         output: &output,
         refused: None,
     };
-    execute_and_format(gluster, request, &words)
+    gluster.comparing_bricks(|gluster| execute_and_format(gluster, request, &words))
 }
 
 fn replace_brick(gluster: &Cli, name: &str, old: &str, new: &str, rest: &[&str]) -> Result<String, Failure> {

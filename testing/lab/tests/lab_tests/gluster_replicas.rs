@@ -572,6 +572,53 @@ fn a_heal_keeps_a_file_that_was_in_the_directory_before_the_volume() {
 }
 
 #[test]
+fn a_replica_stays_while_the_others_lack_its_files() {
+    if !can_run("a_replica_stays_while_the_others_lack_its_files") {
+        return;
+    }
+    let lab = servers("lacking", &["a"]);
+    gluster(&lab, "a", "volume create v replica 2 a:/bricks/1 a:/bricks/2 force");
+    gluster(&lab, "a", "volume start v");
+    lab.inside(
+        "a",
+        "mount -t glusterfs a:/v /v && mkdir -p /v/d/e /v/gone/old && cd /v/d/e && seq 999 | tee lost short",
+    );
+    let removal = "volume remove-brick v replica 1 a:/bricks/1 force";
+    let await_dispensable = || {
+        lab.wait_until(TIMEOUT, "a", "gluster volume reset-brick v a:/bricks/1 start");
+        gluster(&lab, "a", "volume start v force");
+    };
+
+    // What an interrupted `cp -a` leaves.
+    gluster(&lab, "a", "volume stop v");
+    lab.inside(
+        "a",
+        "cd /bricks/2/d/e && find /bricks/2 -samefile lost -o -samefile short | xargs rm && seq 9 > short",
+    );
+    gluster(&lab, "a", "volume start v");
+    refuses(&lab, removal, "/d/e/lost");
+    refuses(&lab, "volume replace-brick v a:/bricks/1 a:/bricks/3 commit force", "/d/e/short");
+    refuses(&lab, "volume reset-brick v a:/bricks/1 start", "run 'gluster volume heal v full'");
+    gluster(&lab, "a", "volume heal v full");
+    await_dispensable();
+    lab.inside("a", "diff -r /bricks/1/d /bricks/2/d");
+
+    lab.inside("a", "mkdir '/bricks/1/by hand' && echo precious > '/bricks/1/by hand/report'");
+    let refusal = lab.expect_status("a", &format!("{GLUSTER} {removal}"), 1);
+    let advice = refusal.split('"').nth(1).expect("a command is advised");
+    lab.inside("a", &advice.replace("MOUNT", "/v"));
+    gluster(&lab, "a", "volume heal v full");
+    await_dispensable();
+    assert_eq!(lab.inside("a", "cat '/bricks/2/by hand/report'"), "precious\n");
+
+    // A stale brick has what clients have removed or shortened since.
+    await_healed(&lab, "a", 2);
+    kill_brick(&lab, "a", "1");
+    lab.inside("a", "rm -r /v/gone /v/d/e/lost && echo 1 > /v/d/e/short && umount /v");
+    gluster(&lab, "a", removal);
+}
+
+#[test]
 fn overlapping_direct_writes_leave_the_replicas_equal() {
     if !can_run("overlapping_direct_writes_leave_the_replicas_equal") {
         return;

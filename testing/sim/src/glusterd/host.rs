@@ -161,6 +161,11 @@ impl Host for SimulatedHost {
         arguments.iter().any(|argument| argument.contains(word)).then_some((pid, arguments))
     }
 
+    /// An administrator waits for every answer.
+    fn has_exited(&self, _: u32) -> bool {
+        false
+    }
+
     /// The models have no options to reload.
     fn signal(&self, _: u32, _: Signal) {}
 

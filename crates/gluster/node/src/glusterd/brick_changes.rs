@@ -16,7 +16,7 @@ use super::peer_monitor::PeerMonitor;
 use super::peers::{PeerReply, PeerRequest};
 use super::proposer::{Checks, Proposer};
 use super::queries::Queries;
-use super::replicas::{DataLoss, ReplicaSafety};
+use super::replicas::{DataLoss, Invocation, ReplicaSafety};
 use super::servers::{Phase, Servers};
 use super::{brick_directories, random, resolve};
 
@@ -100,7 +100,7 @@ impl BrickChanges {
         bricks: &[BrickSpec],
         replicas: Option<u32>,
         step: RemovalStep,
-        loss: DataLoss,
+        invocation: Invocation,
     ) -> Result<Response, Refusal> {
         let (volume, id) = (pool.volume(name)?, random::uuid());
         // A server can have several names, and the volume lists its brick under one of them.
@@ -151,10 +151,10 @@ impl BrickChanges {
             }
             // `force` is the only way to lower the replica count, so here it does not accept data loss.
             RemovalStep::Force if replicas.is_some_and(|replicas| replicas < volume.geometry.replicas()) => {
-                self.safety.check_copies(volume, &leaving, loss)?;
+                self.safety.check_copies(volume, &leaving, invocation)?;
                 self.proposer.check_majority(pool)?;
                 let checks = Checks::begin(Some(volume));
-                let recheck = || self.safety.recheck_copies(volume, &leaving, loss);
+                let recheck = || self.safety.recheck_copies(volume, &leaving, invocation.loss);
                 return self
                     .with_stopped_bricks(volume, &leaving, recheck, || {
                         self.proposer.commit_checked(change, checks)

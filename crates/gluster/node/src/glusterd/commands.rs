@@ -23,7 +23,7 @@ use super::proposer::Proposer;
 use super::queries::Queries;
 use super::quota_admin::QuotaAdmin;
 use super::rebalancing::Rebalancing;
-use super::replicas::DataLoss;
+use super::replicas::{DataLoss, Invocation};
 use super::servers::Servers;
 use super::snapshots::SnapshotAdmin;
 use super::state_file::{Activity, StateFile};
@@ -70,7 +70,8 @@ impl Commands {
         let opened = self.geo.opened_by(&request);
         let intent = Intent::of(&request).filter(|_| self.consensus.is_member());
         let before = self.local.pool();
-        let mut response = self.execute(request, DataLoss::Refused).unwrap_or_else(|refusal| {
+        let invocation = Invocation { pid, loss: DataLoss::Refused };
+        let mut response = self.execute(request, invocation).unwrap_or_else(|refusal| {
             tracing::info!("refused: {refusal}");
             Response::Refused(refusal)
         });
@@ -92,7 +93,8 @@ impl Commands {
         response
     }
 
-    fn execute(&self, request: Request, loss: DataLoss) -> Result<Response, Refusal> {
+    fn execute(&self, request: Request, invocation: Invocation) -> Result<Response, Refusal> {
+        let loss = invocation.loss;
         if !request.is_query() {
             self.membership.end_stale_invitation()?;
         }
@@ -101,7 +103,9 @@ impl Commands {
         self.rebalancing.check_undisturbed(&pool, &request)?;
         holding::check_not_held(&pool, &request)?;
         match request {
-            Request::AcceptingLoss(request) => return self.execute(*request, DataLoss::Accepted),
+            Request::AcceptingLoss(request) => {
+                return self.execute(*request, Invocation { loss: DataLoss::Accepted, ..invocation });
+            }
             Request::Sync { host, volume } => self.peer_admin.sync(&host, volume.as_deref())?,
             Request::Probe { host } => {
                 return self.peer_admin.probe(&host).map(|remark| Response::Done { remark });
@@ -229,7 +233,7 @@ impl Commands {
                 self.proposer.propose(&pool, Change::SetHealing { volume, what, is_on })?;
             }
             Request::RemoveBricks { volume, bricks, replicas, step } => {
-                return self.brick_changes.remove(&pool, &volume, &bricks, replicas, step, loss);
+                return self.brick_changes.remove(&pool, &volume, &bricks, replicas, step, invocation);
             }
             Request::StartRebalance { volume, mode } => return self.rebalancing.start(&pool, &volume, mode),
             Request::RebalanceStatus { volume, stops } => {
@@ -237,14 +241,14 @@ impl Commands {
             }
             Request::Task { volume } => return self.queries.task_report(&volume).map(Response::Task),
             Request::ReplaceBrick { volume, old, new } => {
-                let remark = self.brick_changes.replace(&pool, volume, &old, new, loss)?;
+                let remark = self.brick_changes.replace(&pool, volume, &old, new, invocation)?;
                 return Ok(Response::Done { remark });
             }
             Request::ResetBrick { volume, brick } => {
-                self.brick_changes.start_reset(&pool, &volume, &brick, loss)?
+                self.brick_changes.start_reset(&pool, &volume, &brick, invocation)?
             }
             Request::CommitBrick { volume, old, new, force } => {
-                let remark = self.brick_changes.commit_reset(&pool, volume, &old, new, force, loss)?;
+                let remark = self.brick_changes.commit_reset(&pool, volume, &old, new, force, invocation)?;
                 return Ok(Response::Done { remark });
             }
         }

@@ -60,6 +60,9 @@ pub trait Host: Send + Sync {
     /// The pid and arguments of a pid file's process, if it is running and an argument contains `word`.
     fn find_process(&self, pid_file: &Path, word: &str) -> Option<(u32, Vec<String>)>;
 
+    /// False for the pid 0, which stands for a process that this one cannot see.
+    fn has_exited(&self, pid: u32) -> bool;
+
     /// Does nothing if the process has exited.
     fn signal(&self, pid: u32, signal: Signal);
 

@@ -175,6 +175,12 @@ impl PeerRequests {
             PeerRequest::Fragments { volume, path, gfids } => {
                 replicas::local_fragments(&self.local, &volume, &path, &gfids)
             }
+            PeerRequest::ListNames { volume, path, from } => {
+                replicas::local_names(&self.local, &volume, &path, from)
+            }
+            PeerRequest::ExamineNames { volume, path, names, accused } => {
+                replicas::local_findings(&self.local, &volume, &path, &names, &accused)
+            }
             PeerRequest::ClearLocks { volume, brick, path, locks } => self
                 .brick_access
                 .clear_locks(&volume, &brick, &path, &locks)

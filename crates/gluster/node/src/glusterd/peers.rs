@@ -23,7 +23,7 @@ use uuid::Uuid;
 use super::admission::Past;
 use super::brick_access::BrickSignal;
 use super::consensus::LogCopy;
-use super::replicas::{Fragment, Inspection};
+use super::replicas::{Finding, Fragment, Inspection, NamePage, Position, RelativePath};
 
 pub use auth::{Secret, SessionAuth, random};
 pub use channel::{Channel, Route, TcpChannel, is_superseded};
@@ -284,6 +284,20 @@ pub enum PeerRequest {
         path: String,
         gfids: Vec<Uuid>,
     },
+    /// Lists the next names on a brick's disk. Needs protocol 1.
+    ListNames {
+        volume: String,
+        path: String,
+        from: Position,
+    },
+    /// Reads what a brick's disk has under these names. Needs protocol 1.
+    ExamineNames {
+        volume: String,
+        path: String,
+        names: Vec<RelativePath>,
+        /// The `brick-id` of the brick whose blame is of interest.
+        accused: String,
+    },
     /// Makes the brick with the path `brick` clear locks of the volume's file `path`.
     ClearLocks {
         volume: String,
@@ -332,6 +346,10 @@ pub enum PeerReply {
         fragments: Vec<Fragment>,
         paths: Vec<String>,
     },
+    /// The reply to `ListNames`.
+    Names(NamePage),
+    /// The reply to `ExamineNames`, for the first of the names.
+    Findings(Vec<Finding>),
     /// A copy of the pool's Raft log, for a server that has lost its own.
     Log(LogCopy),
     Status(Vec<ProcessStatus>),

@@ -1,9 +1,12 @@
 //! Prevents commands from removing the only up-to-date copy of a file, unless `--accept-data-loss` is given.
 
+mod comparison;
 mod directories;
 mod fragments;
 mod inspection;
 mod inspector;
+mod names;
+mod reading;
 mod safety;
 mod vacancies;
 
@@ -17,12 +20,14 @@ use super::healing::Healing;
 use super::local_server::LocalServer;
 use super::servers::Servers;
 pub use directories::Return;
-pub use fragments::{Fragment, local_dirty_inodes, local_fragments};
+pub use fragments::Fragment;
 pub use inspection::{
     Inspection, blames, changelog_key, disk_path, has_been_served, has_entries, heal_index, is_blank,
-    unlinked_files, unlinked_path,
+    is_link_file, unlinked_files, unlinked_path,
 };
 pub use inspector::Inspector;
+pub use names::{Finding, NamePage, Position, RelativePath};
+pub use reading::{local_dirty_inodes, local_findings, local_fragments, local_names};
 pub use safety::Replica;
 use safety::{Hazard, check_growth, check_removal};
 
@@ -37,6 +42,14 @@ pub enum DataLoss {
     Refused,
     /// `--accept-data-loss` was given.
     Accepted,
+}
+
+/// One run of a command that may take long.
+#[derive(Clone, Copy, Debug)]
+pub struct Invocation {
+    /// The process that waits for the answer, or 0 if it is unknown.
+    pub pid: u32,
+    pub loss: DataLoss,
 }
 
 fn refusal(volume: &Volume, what: &str, danger: &Hazard) -> Refusal {
@@ -116,12 +129,18 @@ impl ReplicaSafety {
     }
 
     /// Refuses unless each set keeps a current copy, or enough current fragments, without the `leaving` bricks.
-    pub fn check_copies(&self, volume: &Volume, leaving: &[&Brick], loss: DataLoss) -> Result<(), Refusal> {
-        if loss == DataLoss::Accepted {
-            Ok(())
-        } else {
-            self.check_copies_within(HEAL_TIMEOUT, volume, leaving)
+    pub fn check_copies(
+        &self,
+        volume: &Volume,
+        leaving: &[&Brick],
+        invocation: Invocation,
+    ) -> Result<(), Refusal> {
+        if invocation.loss == DataLoss::Accepted {
+            return Ok(());
         }
+        self.check_copies_within(HEAL_TIMEOUT, volume, leaving)?;
+        let mut affected = volume.sets().filter(|set| set.iter().any(|brick| leaving.contains(&brick)));
+        affected.try_for_each(|set| self.compare_files(volume, set, leaving, invocation))
     }
 
     /// Refuses if files of a dispersed volume would lack fragments while `brick` restarts.
@@ -134,7 +153,7 @@ impl ReplicaSafety {
         )
     }
 
-    /// Repeats [`Self::check_copies`] after the bricks were stopped. Does not
+    /// Checks the changelogs again after the bricks were stopped. Does not
     /// wait, because nothing can be healed from them now.
     pub fn recheck_copies(&self, volume: &Volume, leaving: &[&Brick], loss: DataLoss) -> Result<(), Refusal> {
         if loss == DataLoss::Accepted {

@@ -90,8 +90,12 @@ pub fn remove_brick(gluster: &Cli, name: &str, words: &[&str]) -> Result<String,
              volume.\nDo you want to continue?",
         )?;
     }
-    let answer =
-        gluster.request(&Request::RemoveBricks { volume: name.to_owned(), bricks, replicas, step })?;
+    let request = Request::RemoveBricks { volume: name.to_owned(), bricks, replicas, step };
+    let answer = if step == RemovalStep::Force && replicas.is_some() {
+        gluster.comparing_bricks(|gluster| gluster.request(&request))?
+    } else {
+        gluster.request(&request)?
+    };
     if gluster.options.is_xml { removal_xml(answer, verb) } else { removal_text(answer, step, verb) }
 }
 

@@ -1,16 +1,14 @@
 //! Checks on disk that `remove-brick` has moved all files off a brick.
 
-use std::fs::Metadata;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use gluster_api::Refusal;
-use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, INTERNAL_DIR, LINK_TO};
+use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, INTERNAL_DIR};
 
 use super::BrickAccess;
 use crate::glusterd::brick_path;
-use crate::glusterd::replicas::{unlinked_files, unlinked_path};
+use crate::glusterd::replicas::{is_link_file, unlinked_files, unlinked_path};
 
 impl BrickAccess {
     /// Refuses if a brick of this server holds anything but directories and link files.
@@ -34,10 +32,6 @@ impl BrickAccess {
             )),
         }
     }
-}
-
-fn is_link_file(path: &Path, metadata: &Metadata) -> bool {
-    metadata.mode() & 0o7777 == 0o1000 && rustix::fs::lgetxattr(path, LINK_TO, &mut [0_u8; 0]).is_ok()
 }
 
 /// A file that is unlinked but still open, other than the source of a finished migration.

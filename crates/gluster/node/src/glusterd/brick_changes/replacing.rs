@@ -9,7 +9,7 @@ use super::BrickChanges;
 use crate::glusterd::admission::Purpose;
 use crate::glusterd::peers::PeerRequest;
 use crate::glusterd::proposer::Checks;
-use crate::glusterd::replicas::{DataLoss, Return};
+use crate::glusterd::replicas::{DataLoss, Invocation, Return};
 use crate::glusterd::servers::Phase;
 use crate::glusterd::{brick_directories, resolve};
 
@@ -30,7 +30,7 @@ impl BrickChanges {
         name: String,
         old: &BrickSpec,
         new: BrickSpec,
-        loss: DataLoss,
+        invocation: Invocation,
     ) -> Result<Option<String>, Refusal> {
         brick(pool, &name, old)?;
         if *old == new {
@@ -38,7 +38,7 @@ impl BrickChanges {
                 "Brick: {new} not available. Brick may be containing or be contained by an existing brick."
             ));
         }
-        self.swap_brick(pool, name, old, new, true, loss)
+        self.swap_brick(pool, name, old, new, true, invocation)
     }
 
     /// Returns a remark if the new brick is not running.
@@ -49,7 +49,7 @@ impl BrickChanges {
         old: &BrickSpec,
         new: BrickSpec,
         force: bool,
-        loss: DataLoss,
+        invocation: Invocation,
     ) -> Result<Option<String>, Refusal> {
         let (volume, leaving) = (pool.volume(&name)?, [brick(pool, &name, old)?]);
         let is_reset = *old == new;
@@ -66,7 +66,7 @@ impl BrickChanges {
             self.safety.check_new_bricks(&name, volume.id, &bricks, Purpose::Joining)?;
         }
         // A reset brick becomes a heal sink, so it also loses any data that only it has.
-        self.safety.check_copies(volume, &leaving, loss)?;
+        self.safety.check_copies(volume, &leaving, invocation)?;
         self.proposer.check_majority(pool)?;
         let checks = Checks::begin(Some(volume));
         brick_directories::with_prepared(
@@ -79,7 +79,7 @@ impl BrickChanges {
                 self.with_stopped_bricks(
                     volume,
                     &leaving,
-                    || self.safety.recheck_copies(volume, &leaving, loss),
+                    || self.safety.recheck_copies(volume, &leaving, invocation.loss),
                     || {
                         self.proposer
                             .commit_checked(change, checks)
@@ -137,7 +137,7 @@ impl BrickChanges {
         pool: &Pool,
         name: &str,
         spec: &BrickSpec,
-        loss: DataLoss,
+        invocation: Invocation,
     ) -> Result<(), Refusal> {
         let (volume, leaving) = (pool.volume(name)?, [brick(pool, name, spec)?]);
         let request = PeerRequest::StopBrick { volume: name.to_owned(), path: spec.path.clone() };
@@ -146,12 +146,12 @@ impl BrickChanges {
         if !volume.is_redundant() {
             return stop();
         }
-        self.safety.check_copies(volume, &leaving, loss)?;
+        self.safety.check_copies(volume, &leaving, invocation)?;
         // The check passes a brick whose server is dead. If that server has returned, its brick needs another look.
         let is_rechecked = Cell::new(false);
         let recheck = || {
             is_rechecked.set(true);
-            self.safety.recheck_copies(volume, &leaving, loss)
+            self.safety.recheck_copies(volume, &leaving, invocation.loss)
         };
         self.with_stopped_bricks(volume, &leaving, recheck, || {
             if is_rechecked.get() {
@@ -171,7 +171,7 @@ impl BrickChanges {
         old: &BrickSpec,
         new: BrickSpec,
         force: bool,
-        loss: DataLoss,
+        invocation: Invocation,
     ) -> Result<Option<String>, Refusal> {
         let returning = brick(pool, &name, old)?;
         if *old != new {
@@ -192,9 +192,9 @@ impl BrickChanges {
         }
         let is_marked = |refusal: &Refusal| refusal.0.contains("is already part of a volume");
         let outcome = match self.safety.check_return(pool.volume(&name)?, returning)? {
-            Return::Sink => self.swap_brick(pool, name, old, new, force, loss),
-            Return::OnlyCopy => self.resume_only_copy(pool, &name, new, false, force, loss),
-            Return::Reinstated => self.resume_only_copy(pool, &name, new, true, force, loss),
+            Return::Sink => self.swap_brick(pool, name, old, new, force, invocation),
+            Return::OnlyCopy => self.resume_only_copy(pool, &name, new, false, force, invocation.loss),
+            Return::Reinstated => self.resume_only_copy(pool, &name, new, true, force, invocation.loss),
         };
         outcome.map_err(|refusal| {
             if !is_marked(&refusal) {

@@ -76,6 +76,11 @@ impl Host for System {
         detached::find_process(pid_file, word)
     }
 
+    fn has_exited(&self, pid: u32) -> bool {
+        Pid::from_raw(pid as i32)
+            .is_some_and(|pid| rustix::process::test_kill_process(pid) == Err(rustix::io::Errno::SRCH))
+    }
+
     fn signal(&self, pid: u32, signal: Signal) {
         if let Some(process) = Pid::from_raw(pid as i32) {
             let _ = rustix::process::kill_process(process, signal);

@@ -8,22 +8,19 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use gluster_api::{Brick, Refusal, Volume};
+use gluster_api::{Brick, Volume};
 use gluster_format::ROOT;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::inspection::{
-    EXAMPLES_MAX, damaged_files, disk_path, heal_index, is_damaged, shown_path, unlinked_files, unlinked_path,
-};
+use super::inspection::{damaged_files, disk_path, heal_index, is_damaged, unlinked_files, unlinked_path};
 use super::safety::Hazard;
 use super::{Replica, ReplicaSafety};
-use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 
 /// The most inodes in one request or reply, which bounds memory and the size of a message.
-const PAGE_MAX: usize = 4096;
+pub(super) const PAGE_MAX: usize = 4096;
 
 /// How often versions that differ are read again. A client updates them on one brick after the other.
 const REREADS: usize = 3;
@@ -43,7 +40,7 @@ pub enum Fragment {
 }
 
 impl Fragment {
-    fn read(root: &Path, gfid: Uuid) -> Self {
+    pub(super) fn read(root: &Path, gfid: Uuid) -> Self {
         match Self::read_at(&disk_path(root, gfid.as_bytes())) {
             Self::Absent => Self::read_at(&unlinked_path(root, gfid)),
             found => found,
@@ -74,7 +71,7 @@ impl Fragment {
 }
 
 /// The lowest [`PAGE_MAX`] inodes above `after` that the brick at `root` has in its heal index or its quarantine, or open without a name.
-fn dirty_page(root: &Path, after: Uuid) -> io::Result<BTreeSet<Uuid>> {
+pub(super) fn dirty_page(root: &Path, after: Uuid) -> io::Result<BTreeSet<Uuid>> {
     let mut page: BTreeSet<Uuid> = BTreeSet::new();
     for gfid in heal_index(root)?.chain(unlinked_files(root)?).chain(damaged_files(root).map(Ok)) {
         page.extend(Some(gfid?).filter(|gfid| *gfid > after));
@@ -186,34 +183,6 @@ impl ReplicaSafety {
         }
         Err(Hazard { reason, may_heal: true })
     }
-}
-
-/// Calls `read` with the root of this server's brick `path` of the volume `name`.
-fn read_local(
-    local: &LocalServer,
-    name: &str,
-    path: &str,
-    read: impl FnOnce(&Path) -> io::Result<PeerReply>,
-) -> PeerReply {
-    let pool = local.pool();
-    let is_own = |volume: &Volume| local.bricks(volume).any(|brick| brick.path == path);
-    if !pool.volume(name).is_ok_and(is_own) {
-        return PeerReply::Refused(Refusal(format!("{path} is not a brick of volume {name}")));
-    }
-    read(Path::new(path)).unwrap_or_else(|error| PeerReply::Refused(Refusal(format!("{path}: {error}"))))
-}
-
-pub fn local_dirty_inodes(local: &LocalServer, name: &str, path: &str, after: Uuid) -> PeerReply {
-    read_local(local, name, path, |root| dirty_page(root, after).map(PeerReply::Inodes))
-}
-
-pub fn local_fragments(local: &LocalServer, name: &str, path: &str, gfids: &[Uuid]) -> PeerReply {
-    read_local(local, name, path, |root| {
-        Ok(PeerReply::Fragments {
-            fragments: gfids.iter().take(PAGE_MAX).map(|gfid| Fragment::read(root, *gfid)).collect(),
-            paths: gfids.iter().take(EXAMPLES_MAX).map(|gfid| shown_path(root, gfid.as_bytes())).collect(),
-        })
-    })
 }
 
 #[cfg(test)]

@@ -3,14 +3,16 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
+use std::fs::Metadata;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gluster_brick::UNLINK_DIRECTORY;
 use gluster_format::bitrot::{BAD_FILE, QUARANTINE};
-use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, GFID2PATH, INTERNAL_DIR, handle};
+use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, GFID2PATH, INTERNAL_DIR, LINK_TO, handle};
 use gluster_format::{Gfid, ROOT};
 use observe::text::count;
 use rustix::io::Errno;
@@ -150,6 +152,10 @@ impl Inspection {
     fn add(&mut self, id: &str, path: impl FnOnce() -> String) {
         self.pending.entry(id.to_owned()).or_default().add(path);
     }
+}
+
+pub fn is_link_file(path: &Path, metadata: &Metadata) -> bool {
+    metadata.mode() & 0o7777 == 0o1000 && rustix::fs::lgetxattr(path, LINK_TO, &mut [0_u8; 0]).is_ok()
 }
 
 pub(super) fn is_damaged(path: &Path) -> bool {
