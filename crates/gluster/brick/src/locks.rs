@@ -32,6 +32,7 @@ use rustix::io::Errno;
 
 use crate::callback::Upcall;
 use crate::client::ClientId;
+use crate::outcome::encode_reply;
 use crate::response::PendingReply;
 use counts::LockCounts;
 use entry::EntryLock;
@@ -287,11 +288,19 @@ impl Locks {
         .unwrap_or_default()
     }
 
-    /// Handles RELEASE: drops the POSIX locks that were requested through this descriptor (flock(2)).
+    /// Handles RELEASE: drops the POSIX locks that were requested through this descriptor (flock(2)). Its blocked
+    /// requests fail with EAGAIN, so that a client which has followed the file to another subvolume asks there.
     pub fn release(&self, gfid: &Gfid, client: ClientId, fd: i64) -> Vec<PendingReply> {
         let is_selected = |lock: &PosixLock| lock.owner.client == client && lock.fd == fd;
-        self.with_inode(*gfid, client, false, |inode, counts| Ok(inode.posix.remove(counts, is_selected)))
-            .unwrap_or_default()
+        self.with_inode(*gfid, client, false, |inode, counts| {
+            let mut replies = inode.posix.interrupt(counts, is_selected);
+            for cancelled in &mut replies {
+                cancelled.reply = encode_reply::<LockRange<'_>>(Err(Errno::AGAIN.into()));
+            }
+            replies.extend(inode.posix.release(counts, is_selected));
+            Ok(replies)
+        })
+        .unwrap_or_default()
     }
 
     /// Records that the connection `client` belongs to the client mount with the id `mount`. POSIX locks can

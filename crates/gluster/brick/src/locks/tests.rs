@@ -89,6 +89,21 @@ fn an_interrupt_cancels_only_blocked_requests() {
 }
 
 #[test]
+fn closing_a_descriptor_answers_its_blocked_requests() {
+    let locks = Locks::default();
+    let range = LockRange { kind: LockKind::Write as u32, ..LockRange::default() };
+    for client in [1, 2] {
+        let LockRequest { gfid, owner, pending_reply, .. } = claim(client);
+        let request =
+            Lk { gfid, fd: 3, command: LockCommand::SetWait as u32, range: range.clone(), ..Lk::default() };
+        locks.posix_lock(&request, owner, false, pending_reply).unwrap();
+    }
+    let reply = encode_reply::<LockRange<'_>>(Err(Errno::AGAIN.into()));
+    assert_eq!(locks.release(&ROOT, ClientId(2), 3), [PendingReply { reply, ..claim(2).pending_reply }]);
+    assert_eq!(locks.release(&ROOT, ClientId(1), 3), [], "no request is blocked");
+}
+
+#[test]
 fn the_lock_limit_applies_per_client() {
     let (locks, now) = (Locks::default(), LockCommand::Set as u32);
     let take = |client, number: u64| {
