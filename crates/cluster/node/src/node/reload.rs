@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use threads::Instant;
 
 use super::fencing::{PeerReply, PeerRequest};
-use super::{Node, new_incarnation};
+use super::{Node, State, new_incarnation};
 use crate::configured::{ConfigurationError, Configured};
 use crate::links::{LinkTable, StartError};
 use crate::token_store::TokenStoreError;
@@ -27,6 +27,9 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 
 /// The time for traffic under the old key to arrive.
 const DRAIN: Duration = Duration::from_millis(200);
+
+/// A member learns from the heartbeats that `confirm-off` has just been run on another, and waits this many for that.
+const CONFIRMATION_HEARTBEATS: u32 = 3;
 
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub struct Step {
@@ -179,7 +182,9 @@ impl Node {
         // An abandoned reload holds the sockets of its new links.
         self.state().reload.take_if(|prepared| prepared.is_abandoned());
         let (configured, links) = self.read_files()?;
-        checks::check_members(&self.state(), &configured, &links, codec.key())?;
+        let check = |state: &mut State| checks::check_members(state, &configured, &links, codec.key());
+        let is_unclean = |state: &mut State| matches!(check(state), Err(Obstacle::RemovesUnclean(_)));
+        check(&mut self.wait_while(self.heartbeat_interval() * CONFIRMATION_HEARTBEATS, is_unclean))?;
         if configured.settings.token > self.settings().token {
             self.tokens.raise(configured.settings.token)?;
         }
