@@ -71,6 +71,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "nbd",
             "observe",
             "os",
+            "signatures",
             "threads",
             "tls",
             "ublk",

@@ -40,6 +40,15 @@ pub fn create(settings: &Settings, outcome: &mut Outcome) {
     if let Err(why) = check(&timeouts, is_in_use) {
         return outcome.fail(PROGRAM, format!("{why}. Nothing was changed"));
     }
+    let mut refusals = devices::all(settings, |disk| disk.check_unused());
+    // A device that has failed does not keep the others from getting new timeouts.
+    refusals.retain(|(_, result)| {
+        matches!(result, Err(DiskError::InUse | DiskError::Occupied(_) | DiskError::Unprobed(_)))
+    });
+    if !refusals.is_empty() {
+        return outcome
+            .fail(PROGRAM, format!("{}. Nothing was changed", devices::failures(&refusals).join("; ")));
+    }
     if timeouts.msgwait_s / 2 < timeouts.watchdog_s {
         outcome.errors += "sbd: warning: with a msgwait (-4) below twice the watchdog timeout (-1), a node may count as \
                            fenced before it is reset\n";
@@ -96,6 +105,8 @@ fn initialize(
     is_in_use: bool,
     io_timeout: Duration,
 ) -> Result<Created, DiskError> {
+    // The device may not have answered the first check.
+    disk.check_unused()?;
     let header = Header::new(timeouts);
     let former = if is_in_use { disk.header().ok() } else { None };
     let Some(former) = former else {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use block::Buffer;
 use os::clock::boottime_ns;
 use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 
 use crate::format::{self, Header, HeaderError, Mailbox, Message, mailbox_sector, seconds, slot_sector};
 
@@ -22,6 +23,12 @@ pub enum DiskError {
     NotABlockDevice,
     #[error("it is too small for the header and its slots, which take 511 sectors")]
     TooSmall,
+    #[error("it is mounted, or in use by another program or device")]
+    InUse,
+    #[error("it is no SBD device. {0}. If that is not needed any more, erase it with `wipefs --all`")]
+    Occupied(String),
+    #[error("its contents cannot be probed: {0}")]
+    Unprobed(#[from] signatures::ProbeError),
     #[error(transparent)]
     Header(#[from] HeaderError),
     #[error("`{0}` has no slot; no sbd of that name has read the device since it was initialized")]
@@ -92,13 +99,14 @@ pub struct Slot {
 }
 
 pub struct Disk<'a> {
+    path: &'a Path,
     file: File,
     sector_bytes: u32,
     activity: &'a Activity,
 }
 
 impl<'a> Disk<'a> {
-    pub fn open(path: &Path, activity: &'a Activity) -> Result<Self, DiskError> {
+    pub fn open(path: &'a Path, activity: &'a Activity) -> Result<Self, DiskError> {
         activity.during(|| {
             // Opening another kind of device can have effects: it arms a watchdog.
             if !path.metadata()?.file_type().is_block_device() {
@@ -107,7 +115,7 @@ impl<'a> Disk<'a> {
             let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::SYNC | OFlags::CLOEXEC;
             let file = File::from(rustix::fs::open(path, flags, Mode::empty()).map_err(io::Error::from)?);
             let sector_bytes = rustix::fs::ioctl_blksszget(&file).map_err(io::Error::from)?;
-            Ok(Self { file, sector_bytes, activity })
+            Ok(Self { path, file, sector_bytes, activity })
         })
     }
 
@@ -130,6 +138,23 @@ impl<'a> Disk<'a> {
         let mut buffer = Buffer::zeroed(self.bytes(sectors));
         buffer[..content.len()].copy_from_slice(content);
         Ok(self.activity.during(|| self.file.write_all_at(&buffer, self.bytes(first) as u64))?)
+    }
+
+    /// Fails if [`Self::create`] would destroy anything but an earlier header and its slots.
+    pub fn check_unused(&self) -> Result<(), DiskError> {
+        let flags = OFlags::EXCL | OFlags::CLOEXEC;
+        if self.activity.during(|| rustix::fs::open(self.path, flags, Mode::empty())).err()
+            == Some(Errno::BUSY)
+        {
+            return Err(DiskError::InUse);
+        }
+        match self.header() {
+            Err(DiskError::Header(_)) => match self.activity.during(|| signatures::probe(self.path))? {
+                Some(found) => Err(DiskError::Occupied(found.trim_end_matches('.').to_owned())),
+                None => Ok(()),
+            },
+            header => header.map(drop),
+        }
     }
 
     /// Writes a header and empty slots, unless the device is too small for them.

@@ -21,7 +21,7 @@ use gfs2_format::{BlockKind, Superblock};
 use rustix::io::Errno;
 use zerocopy::IntoBytes;
 
-use crate::{contents, device_file, strerror};
+use crate::{device_file, strerror};
 use exclusion::{ensure_still_unused, ensure_unused};
 use gfs2_reader::Reader;
 pub use options::command_line;
@@ -172,7 +172,7 @@ fn ensure_not_reformatted(device: &FileDevice, path: &Path) -> Result<(), Failur
     if stored_superblock(device).is_some() {
         return Ok(());
     }
-    match contents::probe(path) {
+    match signatures::probe(path) {
         Ok(None) => Ok(()),
         Ok(Some(found)) if found.ends_with("(gfs2)") => Ok(()),
         Ok(Some(found)) => {

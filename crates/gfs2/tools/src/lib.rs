@@ -8,7 +8,6 @@
 
 mod accounts;
 mod command;
-mod contents;
 mod device_file;
 mod error;
 mod fsck;

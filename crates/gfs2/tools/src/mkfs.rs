@@ -16,7 +16,6 @@ use block::{Device, FileDevice, Topology};
 use gfs2_format::BlockSize;
 use gfs2_format::rgrp_plan::{PlanError, Stripe};
 
-use crate::contents;
 use crate::make::{Image, JOURNAL_MIB_MIN, LayoutError, NewFileSystem, default_journal_mib};
 use crate::other_nodes::{self, Use};
 use crate::stripe;
@@ -68,7 +67,7 @@ fn make(options: &Options) -> Result<(), Exit> {
     let topology = match options.extended.topology {
         Some(topology) => Some(topology),
         None => {
-            let found = contents::probe(path);
+            let found = signatures::probe(path);
             let failed = |why| Exit::Failed(format!("Failed to probe device\n{why}\n"), Exit::DEVICE);
             found.map_err(failed)?.inspect(|found| println!("{found}"));
             device.topology().map_err(|error| Exit::device(path, &error))?

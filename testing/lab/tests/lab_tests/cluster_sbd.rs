@@ -302,6 +302,25 @@ fn disk_a_node_counts_as_fenced_only_after_msgwait() {
 }
 
 #[test]
+fn create_overwrites_no_file_system() {
+    if !can_run("create_overwrites_no_file_system") {
+        return;
+    }
+    let lab = TestLab::new("sbd-create");
+    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    lab.boot("a", &["net"]);
+    lab.nova(&["volume-create", "--display-name", "disk", "1"]);
+    lab.nova(&["volume-attach", "a", "disk", "/dev/xvdb"]);
+    let create = "sbd -d /dev/xvdb create";
+    lab.inside("a", "mkfs.ext4 -q /dev/xvdb && mount /dev/xvdb /mnt && echo kept > /mnt/file");
+    assert!(lab.expect_status("a", create, 1).contains("it is mounted"));
+    lab.inside("a", "umount /mnt");
+    assert!(lab.expect_status("a", create, 1).contains("existing filesystem (ext4)"));
+    assert_eq!(lab.inside("a", "mount /dev/xvdb /mnt && cat /mnt/file && umount /mnt"), "kept\n");
+    lab.inside("a", &format!("wipefs --all /dev/xvdb && {create} && {create}"));
+}
+
+#[test]
 fn disk_the_timeouts_change_while_the_nodes_run() {
     if !can_run("disk_the_timeouts_change_while_the_nodes_run") {
         return;

@@ -1,4 +1,6 @@
-//! Probes a device for an existing file system or partition table, for the warning before it is overwritten.
+//! Probes a device for an existing file system or partition table, before it is overwritten.
+
+#![forbid(unsafe_code)]
 
 use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
@@ -10,7 +12,7 @@ const PROGRAM: &str = "wipefs";
 /// The reason why a device could not be probed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProbeError {
-    #[error("{}: {}", PROGRAM, crate::strerror(.0))]
+    #[error("{}: {}", PROGRAM, .0)]
     Spawn(std::io::Error),
     #[error("{}: {}", PROGRAM, .0)]
     Failed(ExitStatus),
