@@ -269,6 +269,20 @@ fn data_below_a_shared_indirect_block_is_not_allocated() {
 }
 
 #[test]
+fn both_owners_of_a_block_are_named() {
+    let disk = PLAIN.unmounted.copy();
+    let [damaged, intact, ..] = files_of_height(&disk, 1)[..] else { panic!("there are two such files") };
+    let (offset, _) = first_pointers(&disk, damaged)[0];
+    disk.write_at(&first_pointers(&disk, intact)[0].1.to_be_bytes(), offset).unwrap();
+    let findings = try_plan(&disk).1;
+    for inode in [damaged, intact] {
+        let names_it =
+            |text: &String| text.starts_with(&format!("inode {inode}:")) && text.contains("wrong content");
+        assert!(findings.iter().any(names_it), "{findings:#?}");
+    }
+}
+
+#[test]
 fn a_first_look_finds_a_damaged_resource_group() {
     let (disk, is_clean) =
         (PLAIN.disk.copy(), |disk: &Disk| gfs2_check::is_clean(disk, &Findings::default()).unwrap());

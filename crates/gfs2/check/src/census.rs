@@ -39,11 +39,13 @@ pub(crate) struct Census {
     pub ledger: Ledger,
 }
 
+/// `separated` has the blocks of which the round before has made copies for other inodes.
 pub(crate) fn take(
     draft: &Draft<'_>,
     report: &Report<'_>,
     space: &mut Space,
     system: &System,
+    separated: &HashSet<u64>,
     allows_trusted: bool,
 ) -> Result<Census> {
     space.forget_claims();
@@ -57,7 +59,7 @@ pub(crate) fn take(
         unwalked: Vec::new(),
         ledger,
     };
-    let mut pass = Pass { draft, report, space, allows_trusted, census };
+    let mut pass = Pass { draft, report, space, separated, allows_trusted, census };
     let mut buffer = vec![0; READ_BYTES_MAX];
     // A journal is cleaned before any copy is made. So of two owners of a block, it must be the one that gets the copy.
     let journals = BTreeSet::from_iter(
@@ -91,6 +93,7 @@ struct Pass<'a> {
     draft: &'a Draft<'a>,
     report: &'a Report<'a>,
     space: &'a mut Space,
+    separated: &'a HashSet<u64>,
     allows_trusted: bool,
     census: Census,
 }
@@ -102,6 +105,8 @@ struct Walk {
     blocks: u64,
     bad_pointers: u64,
     indirect: HashSet<u64>,
+    /// The blocks that the inode has shared with another.
+    separated: Vec<u64>,
 }
 
 impl Pass<'_> {
@@ -132,6 +137,13 @@ impl Pass<'_> {
         } else {
             self.visit_file(&mut inode, &mut walk)?;
         }
+        if let Some(first) = walk.separated.first() {
+            let count = walk.separated.len();
+            self.report.inode(
+                addr,
+                format_args!("it is the other owner of {count} blocks, such as {first}. One of the two has wrong content"),
+            );
+        }
         // What lies below a shared block is counted once that has been copied.
         if self.census.shared.len() == shared_before && !self.census.damaged.contains_key(&addr) {
             inode.correct("di_blocks", |dinode| &mut dinode.blocks, walk.blocks.into());
@@ -149,6 +161,8 @@ impl Pass<'_> {
         let is_granted = self.space.claim(pointer.target, BlockState::Used) == Claim::Granted;
         if !is_granted {
             self.census.shared.push((walk.inode, pointer));
+        } else if self.separated.contains(&pointer.target) {
+            walk.separated.push(pointer.target);
         }
         is_granted
     }

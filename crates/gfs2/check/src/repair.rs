@@ -1,5 +1,7 @@
 //! The order of a check: the superblock, the journals, rounds of census and repair, and then the counts.
 
+use std::collections::HashSet;
+
 use std::collections::HashMap;
 
 use block::Device;
@@ -77,6 +79,7 @@ pub fn check<'a>(device: &'a dyn Device, observer: &dyn Observer, now: Timestamp
         space,
         system,
         copier: Copier::new(),
+        separated: HashSet::new(),
         misplaced: Vec::new(),
         has_searched_groups: false,
         now,
@@ -117,6 +120,8 @@ struct Repair<'a> {
     space: Space,
     system: System,
     copier: Copier,
+    /// A census finds only the second owner of a block. The next one names the first, which may be the damaged one.
+    separated: HashSet<u64>,
     /// Only the first census finds these, because it takes their marks away.
     misplaced: Vec<u64>,
     has_searched_groups: bool,
@@ -131,8 +136,15 @@ impl Repair<'_> {
             }
         }
         for _ in 0..ROUNDS_MAX {
-            let census =
-                census::take(self.draft, self.report, &mut self.space, &self.system, allows_trusted)?;
+            let separated = std::mem::take(&mut self.separated);
+            let census = census::take(
+                self.draft,
+                self.report,
+                &mut self.space,
+                &self.system,
+                &separated,
+                allows_trusted,
+            )?;
             if !self.repair_first_fault(&census)? {
                 return if census.ledger.is_balanced() { Ok(()) } else { Err(Error::Endless) };
             }
@@ -159,6 +171,7 @@ impl Repair<'_> {
         if !census.damaged.is_empty() || !census.shared.is_empty() {
             reserve_below(draft, &mut self.space, &census.unwalked)?;
             self.rebuild_directories(census, &strays)?;
+            self.separated = census.shared.iter().map(|(_, pointer)| pointer.target).collect();
             return self.copier.separate(draft, report, &mut self.space, &census.shared).map(|()| true);
         }
         Ok(discovery::adopt_misplaced(draft, report, &mut self.space, std::mem::take(&mut self.misplaced))?

@@ -16,6 +16,7 @@ use zerocopy::IntoBytes;
 
 use gfs2_reader::Reader;
 use live_lock::LiveLock;
+pub use live_lock::has_lock_manager;
 
 /// What is known of other nodes' use of a device.
 #[derive(Debug, Eq, PartialEq)]

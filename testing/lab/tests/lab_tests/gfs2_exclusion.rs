@@ -45,6 +45,10 @@ fn fsck_replays_a_lost_nodes_journal_only_once_it_is_known_to_be_off() {
     lab.inside("a", "lockstep cluster confirm-off c");
     lab.expect_status("a", &format!("{FSCK} -y /dev/shared"), 1);
     assert_eq!(lab.inside("a", &format!("{MOUNT} && cat /clustered/file")), "kept\n");
+
+    lab.inside("a", "umount /clustered && dd if=/dev/zero of=/dev/shared bs=4k seek=16 count=1 oflag=direct");
+    refuses(&lab, "-y", "the lock manager cannot be asked");
+    lab.expect_status("a", &format!("{FSCK} -y --confirm-off /dev/shared"), 1);
 }
 
 #[test]

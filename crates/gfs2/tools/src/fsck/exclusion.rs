@@ -8,10 +8,21 @@ use gfs2_check::Plan;
 
 use super::options::{Mode, Options};
 use super::printer::Printer;
-use super::{Failure, Status};
+use super::{Failure, Status, stored_superblock};
 use crate::other_nodes::{self, Doubt, Evidence, Use};
 
 pub fn ensure_unused(device: &FileDevice, options: &Options, printer: &Printer) -> Result<(), Failure> {
+    let is_confirmed = options.are_others_off || options.is_copy;
+    if options.mode != Mode::No
+        && !is_confirmed
+        && device.is_block_device()
+        && stored_superblock(device).is_none()
+        && other_nodes::has_lock_manager()
+    {
+        let text = "its superblock is damaged, so the lock manager cannot be asked whether another node has it mounted. \
+                    Nothing was changed. Unmount it on all nodes, and only then add --confirm-off";
+        return Err((Status::Usage, text.to_owned()));
+    }
     match other_nodes::find_use(device, &options.device) {
         Use::Dirty { journal, doubt: Some(doubt) } if options.mode == Mode::No => {
             printer.warn(format_args!("Warning: {journal} is dirty, and {doubt}."));

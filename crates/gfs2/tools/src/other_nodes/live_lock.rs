@@ -74,6 +74,10 @@ pub fn probe(table: &str) -> LiveLock {
     quorate_cluster().map_or(LiveLock::Unknown, |own| LiveLock::Free { unfenced: own.unfenced })
 }
 
+pub fn has_lock_manager() -> bool {
+    connect_to_lock_manager().is_some()
+}
+
 fn connect(socket: PathBuf) -> Option<Client> {
     let mut daemon = Client::connect(&socket, ANSWER_TIMEOUT).ok()?;
     daemon.set_answer_timeout(Some(ANSWER_TIMEOUT)).ok().map(|()| daemon)
