@@ -68,6 +68,7 @@ pub struct Accounted(BTreeSet<(String, Level)>);
 pub struct Holds {
     unclean: BTreeSet<String>,
     held: BTreeSet<(String, Level)>,
+    unaccounted: BTreeSet<String>,
     affects_resources: bool,
 }
 
@@ -176,8 +177,9 @@ impl Holds {
             // A clone with an instance for every node takes nothing over by starting one.
             let is_everywhere = level == Level::Started && is_anonymous && max >= situation.node_count;
             let key = || (id.to_owned(), level);
-            if blocked.contains(id) || waiting.contains(id) && !is_everywhere && !accounted.0.contains(&key())
-            {
+            let is_unaccounted = waiting.contains(id) && !accounted.0.contains(&key());
+            holds.unaccounted.extend(is_unaccounted.then(|| id.to_owned()));
+            if blocked.contains(id) || is_unaccounted && !is_everywhere {
                 holds.held.insert(key());
             }
         }
@@ -187,6 +189,11 @@ impl Holds {
     /// The nodes that have to be fenced.
     pub fn unclean(&self) -> &BTreeSet<String> {
         &self.unclean
+    }
+
+    /// The primitives that may still run on them, and do not end with their write leases.
+    pub fn unaccounted(&self) -> &BTreeSet<String> {
+        &self.unaccounted
     }
 
     /// Whether any resource depends on their fencing.

@@ -27,6 +27,9 @@ pub struct Status {
     /// The primitives whose start or promotion waits for that.
     #[serde(default)]
     pub awaiting_fencing: BTreeSet<String>,
+    /// The primitives that may still run on those nodes. They include clones, whose other instances do not wait.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unaccounted: BTreeSet<String>,
     /// Absent nodes that have left cleanly, with the unmanaged primitives that kept running there.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub detached: BTreeMap<String, BTreeSet<String>>,

@@ -52,6 +52,14 @@ fn held(text: &str, absence: AbsenceState) -> String {
 }
 
 #[test]
+fn a_clone_may_run_on_a_lost_node_although_nothing_waits_for_it() {
+    let clone = format!("{DB}\nclone dbs db");
+    let lost = holds(&clone, AbsenceState::Lost, &Accounted::default(), |_| ());
+    assert!(lost.held().is_empty() && lost.unaccounted().contains("db"));
+    assert!(holds(&clone, AbsenceState::Fenced, &Accounted::default(), |_| ()).unaccounted().is_empty());
+}
+
+#[test]
 fn only_what_obeys_the_lease_is_taken_over_from_a_lost_node() {
     let cases = [
         (format!("{MIRROR}\ngroup site fs ip web"), ""),

@@ -69,7 +69,8 @@ impl Stop<'_> {
             let covered = report.iter().filter(|(id, _)| self.covers(configuration, id, node));
             lines.extend(covered.filter_map(|(id, instance)| why_active(snapshot, id, node, instance)));
         }
-        let unclean = status.unclean.keys().map(|node| (node, &status.awaiting_fencing, "is not fenced yet"));
+        let unaccounted = &status.awaiting_fencing | &status.unaccounted;
+        let unclean = status.unclean.keys().map(|node| (node, &unaccounted, "is not fenced yet"));
         let detached = status.detached.iter().map(|(node, ids)| (node, ids, "has left without stopping it"));
         for (node, ids, why) in unclean.chain(detached) {
             let covered = ids.iter().filter(|id| self.covers(configuration, id, node));

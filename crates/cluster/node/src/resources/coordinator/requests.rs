@@ -221,6 +221,7 @@ impl Term<'_> {
                 .map(|name| (name.clone(), Report::new()))
                 .collect(),
             awaiting_fencing: self.verdict.holds().resources(),
+            unaccounted: self.verdict.holds().unaccounted().clone(),
             detached: detached.collect(),
             attributes: attributes.collect(),
             leaving: self

@@ -49,7 +49,10 @@ impl PolledStatus {
         self.last_seen.extend(status.reports.clone());
         for (node, shown) in &mut status.unclean {
             for (id, Instance { level, fingerprint, .. }) in self.last_seen.get(node).into_iter().flatten() {
-                if *level > Level::Stopped && status.awaiting_fencing.contains(primitive_id(id)) {
+                let may_be_active = [&status.awaiting_fencing, &status.unaccounted]
+                    .iter()
+                    .any(|ids| ids.contains(primitive_id(id)));
+                if *level > Level::Stopped && may_be_active {
                     shown.insert(
                         id.clone(),
                         Instance { level: *level, fingerprint: *fingerprint, ..Instance::default() },
