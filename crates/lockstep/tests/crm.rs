@@ -147,6 +147,44 @@ fn editing_and_loading_touch_only_what_they_name() {
 }
 
 #[test]
+fn an_edit_keeps_what_others_change_meanwhile() {
+    let cib = Cib::new();
+    cib.with_input(
+        "configure",
+        &format!("primitive x {ADDRESS}\nprimitive y {ADDRESS}\nlocation l x 100: a"),
+    );
+    let edit = |meanwhile: &str, script: &str| {
+        let editor = format!("{} crm {meanwhile}; sed -i {script}", env!("CARGO_BIN_EXE_lockstep"));
+        cib.output("configure edit", "", &editor)
+    };
+    assert!(edit("resource stop y", "s/100:/200:/").status.success());
+    assert!(edit("node standby b", "s/200:/300:/").status.success());
+    assert!(cib.shown("y").contains("target-role=Stopped") && cib.shown("l").contains("300:"));
+    assert_eq!(cib.run("node show"), "a: online\nb: standby\n");
+
+    let error = String::from_utf8(edit("resource stop x", "s/192.0.2.1/192.0.2.7/").stderr).unwrap();
+    assert!(error.contains("another command has changed `x`"), "{error}");
+    std::fs::remove_file(error.trim_end().rsplit(' ').next().unwrap()).expect("the edited text is saved");
+    assert!(cib.shown("x").contains("target-role=Stopped") && !cib.shown("").contains("192.0.2.7"));
+    cib.refuses("configure load replace -", "", "defines nothing");
+}
+
+#[test]
+fn a_saved_configuration_stays_until_its_successor_is_whole() {
+    let cib = Cib::new();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("saved");
+    cib.run(&format!("configure save {}", file.display()));
+    let saved = std::fs::read_to_string(&file).unwrap();
+    let script = format!("trap '' XFSZ; ulimit -f 0; exec $0 crm configure save {}", file.display());
+    let mut command = Command::new("sh");
+    command.args(["-c", &script, env!("CARGO_BIN_EXE_lockstep")]).env("CIB_file", cib.0.path());
+    assert_eq!(command.output().unwrap().status.code(), Some(1));
+    assert!(saved.contains("primitive running") && std::fs::read_to_string(&file).unwrap() == saved);
+    assert_eq!(directory.path().read_dir().unwrap().count(), 1);
+}
+
+#[test]
 fn agents_are_listed_and_described() {
     let cib = Cib::new();
     assert!(

@@ -31,6 +31,10 @@ pub enum EditError {
     InvalidRole(String),
     #[error("{container}: the resource `{member}` does not exist, or already belongs to a group or clone")]
     UnavailableMember { container: String, member: String },
+    #[error(
+        "another command has changed `{0}` since the editor was opened; nothing has changed. Edit it again"
+    )]
+    ChangedMeanwhile(String),
     #[error("<{0}> is unsupported here")]
     UnsupportedElement(String),
     #[error("fencing_topology: the configuration has no nodes yet, so name the targets")]

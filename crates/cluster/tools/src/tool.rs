@@ -7,7 +7,6 @@ mod output;
 
 use std::ffi::OsString;
 use std::io::{Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::LazyLock;
@@ -152,9 +151,27 @@ pub fn give_up_after(program: &'static str, timeout: Duration) {
     });
 }
 
-/// Writes a CIB to a file that only its owner can read, as it holds the fence devices' passwords.
+/// Writes a configuration, which holds the fence devices' passwords, so only its owner can read a new file. An earlier
+/// one is replaced only once its successor is whole.
+pub fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
+    let former = path.metadata().ok();
+    // Such as /dev/stdout.
+    if path.starts_with("/dev") && !path.starts_with("/dev/shm")
+        || former.as_ref().is_some_and(|it| !it.is_file())
+    {
+        return std::fs::write(path, text);
+    }
+    let target = path.canonicalize().or_else(|_| std::path::absolute(path))?;
+    let mut file = tempfile::NamedTempFile::new_in(target.parent().unwrap_or(&target))?;
+    file.as_file_mut().write_all(text.as_bytes())?;
+    if let Some(former) = former {
+        file.as_file().set_permissions(former.permissions())?;
+    }
+    file.as_file().sync_all()?;
+    file.persist(target).map(drop).map_err(|why| why.error)
+}
+
 pub fn save(path: &Path, cib: &Element) -> Result<(), Failure> {
-    let opened = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
-    let written = opened.and_then(|mut file| file.write_all(cib.to_string().as_bytes()));
-    written.map_err(|why| Failure::new(exit::CANNOT_CREATE, format!("{}: {why}", path.display())))
+    write_private(path, &cib.to_string())
+        .map_err(|why| Failure::new(exit::CANNOT_CREATE, format!("{}: {why}", path.display())))
 }

@@ -1,8 +1,7 @@
 //! `crm configure`: shows and changes the CIB in the crm shell's syntax.
 
 use std::fmt::Display;
-use std::io::{Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::Read;
 use std::path::Path;
 use std::process::Command;
 
@@ -34,6 +33,12 @@ pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
         Configure::Load { method, file } => {
             let statements = parse(file, &read_file(file)?)?;
             if statements.is_empty() {
+                if *method != Method::Update && !shell.options().force {
+                    return Err(format!(
+                        "{file} defines nothing; to remove everything, use `crm configure erase`"
+                    )
+                    .into());
+                }
                 eprintln!("WARNING: {file} defines nothing");
             }
             if *method == Method::Update { Edit::Update(statements) } else { Edit::Replace(statements) }
@@ -150,11 +155,7 @@ fn render(cib: &Element, words: &[String]) -> CommandResult<String> {
 fn save(cib: &Element, words: &[String]) -> CommandResult {
     let (file, selection) = words.split_last().ok_or("`save` needs a file")?;
     let text = render(cib, selection)?;
-    // The configuration contains the fence devices' passwords.
-    let saved = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(file);
-    saved
-        .and_then(|mut saved| saved.write_all(text.as_bytes()))
-        .map_err(|why| format!("{file}: {why}").into())
+    crate::tool::write_private(Path::new(file), &text).map_err(|why| format!("{file}: {why}").into())
 }
 
 fn verify(shell: &Shell) -> CommandResult {
@@ -164,7 +165,7 @@ fn verify(shell: &Shell) -> CommandResult {
     if findings.is_empty() { Ok(()) } else { Err(findings.join("\n").into()) }
 }
 
-/// Only the objects that were shown are replaced, so that changes made meanwhile to others survive.
+/// Only the objects that the editor has changed are replaced, so that changes made meanwhile to others survive.
 fn edit(shell: &mut Shell, words: &[String]) -> CommandResult {
     let cib = shell.preview()?;
     let (is_xml, selectors) = selectors(words);
@@ -177,10 +178,9 @@ fn edit(shell: &mut Shell, words: &[String]) -> CommandResult {
     if after == before.as_bytes() {
         return Ok(());
     }
-    match parse("the edited text", &after) {
-        Ok(statements) => {
-            shell.stage(Edit::ReplaceSelected { names: crm::select(&cib, &selectors), statements })
-        }
+    let statements = parse("the edited text", &after);
+    match statements.and_then(|all| Ok(Edit::revise(&cib, &crm::select(&cib, &selectors), &all)?)) {
+        Ok(edit) => shell.stage(edit),
         Err(why) => return Err(with_saved_text(&why, file).into()),
     }
     shell.keep_on_failure(file);

@@ -1,6 +1,6 @@
 //! A change of the configuration. It is applied again if another change overtakes its commit.
 
-use cluster_cib::crm::{self, Position};
+use cluster_cib::crm::{self, Position, Revision};
 use cluster_cib::{EditError, Element};
 
 use super::agents::default_provider;
@@ -9,7 +9,7 @@ pub enum Edit {
     Define(Vec<Element>),
     Update(Vec<Element>),
     Replace(Vec<Element>),
-    ReplaceSelected { names: Vec<String>, statements: Vec<Element> },
+    Revise(Revision),
     Delete(Vec<String>),
     Erase { nodes: bool },
     Rename { old: String, new: String },
@@ -19,14 +19,19 @@ pub enum Edit {
 }
 
 impl Edit {
+    /// The change by which `statements` take the place of the objects `names` of the CIB that an editor has shown.
+    pub fn revise(shown: &Element, names: &[String], statements: &[Element]) -> Result<Self, EditError> {
+        let mut edited = shown.clone();
+        crm::replace_selected(&mut edited, names, with_providers(statements, shown))?;
+        Ok(Self::Revise(Revision::between(shown, &edited)))
+    }
+
     pub fn apply(&self, cib: &mut Element) -> Result<(), EditError> {
         match self {
             Self::Define(statements) => crm::define(cib, with_providers(statements, cib)),
             Self::Update(statements) => crm::update(cib, with_providers(statements, cib)),
             Self::Replace(statements) => crm::replace(cib, with_providers(statements, cib)),
-            Self::ReplaceSelected { names, statements } => {
-                crm::replace_selected(cib, names, with_providers(statements, cib))
-            }
+            Self::Revise(revision) => revision.apply(cib),
             Self::Delete(ids) => crm::delete(cib, &Vec::from_iter(ids.iter().map(String::as_str))),
             Self::Erase { nodes } => {
                 crm::erase(cib, *nodes);

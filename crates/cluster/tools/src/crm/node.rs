@@ -162,9 +162,17 @@ fn show(only: Option<&str>) -> CommandResult {
     if let Some(name) = only.filter(|_| states.is_empty()) {
         return Err(EditError::NoNode(name.to_owned()).into());
     }
+    let snapshot = Snapshot::load().ok();
     for (name, is_online, is_unclean) in states {
-        let absent = if is_unclean { "UNCLEAN (offline)" } else { "OFFLINE" };
-        display::print(&format!("{name}: {}\n", if is_online { "online" } else { absent }));
+        let node = snapshot.iter().flat_map(|it| &it.state().nodes).find(|node| node.name == name);
+        let state = match node {
+            _ if is_unclean && !is_online => "UNCLEAN (offline)",
+            _ if !is_online => "OFFLINE",
+            Some(node) if node.is_in_maintenance => "maintenance",
+            Some(node) if node.is_standby => "standby",
+            _ => "online",
+        };
+        display::print(&format!("{name}: {state}\n"));
     }
     Ok(())
 }

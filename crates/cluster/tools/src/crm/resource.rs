@@ -85,7 +85,13 @@ fn targets(ids: &[String]) -> CommandResult<Vec<String>> {
 
 /// Stops resources, and restores the target roles that they and their members had.
 fn restart(ids: &[String], options: Options) -> CommandResult {
-    let active = if options.wait { active_primitives(&Snapshot::load()?, ids) } else { Vec::new() };
+    let active = active_primitives(&Snapshot::load()?, ids);
+    if active.is_empty() {
+        crate::tool::warn(&format!(
+            "nothing of {} is running, and a restart starts only what was",
+            ids.join(", ")
+        ));
+    }
     let mut cib = manager::query()?;
     let role = |resource: &Element| resource.pair("meta_attributes", "target-role").map(str::to_owned);
     let mut roles: Vec<(String, Option<String>)> = Vec::new();
