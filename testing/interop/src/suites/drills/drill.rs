@@ -256,14 +256,14 @@ impl<'a, S: Subject> Drill<'a, S> {
         let copies = &self.survey.copies;
         let is_on_secondary = |copy: &&WholeCopy| S::SECONDARY == Some(copy.place.server);
         if let Some(discards) = discards {
-            let others = copies.iter().filter(|copy| !discards.contains(&copy.place));
+            let others = copies.iter().filter(|copy| copy.is_finished && !discards.contains(&copy.place));
             self.promise = self.promise.limited_to(others.clone());
             self.secondary_promise = self.secondary_promise.limited_to(others.filter(is_on_secondary));
         }
         self.promise.check(copies)?;
         let on_secondary = copies.iter().filter(is_on_secondary);
         self.secondary_promise.check(on_secondary.clone()).context("the secondary has lost files")?;
-        for copy in on_secondary.filter(|copy| copy.has_its_name) {
+        for copy in on_secondary.filter(|copy| copy.has_its_name && copy.is_finished) {
             self.secondary_promise.add(&copy.name, 0);
         }
         Ok(())
