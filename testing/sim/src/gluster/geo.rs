@@ -288,14 +288,18 @@ impl<'a> Session<'a> {
         self.flush_journals();
         let far = Site::Far.bricks(&mount.world().shape);
         let calls_until_cut = mount.random(400);
+        // A rename between subvolumes leaves two files of one name from its LINK on, which is too brief for a random cut.
+        let aims_at_link = mount.random(4) == 0;
         let mut calls = 0;
         let client = mount.client();
-        mount.world().fault_trigger = Some(Box::new(move |world, _, brick, _| {
-            calls += u64::from(far.contains(&brick));
-            if calls > calls_until_cut {
+        mount.world().fault_trigger = Some(Box::new(move |world, line, brick, _| {
+            let is_far = far.contains(&brick);
+            calls += u64::from(is_far);
+            let is_due = calls > calls_until_cut || aims_at_link && is_far && line.contains(" Link #0/");
+            if is_due {
                 far.clone().for_each(|brick| world.cut(client, brick));
             }
-            calls > calls_until_cut
+            is_due
         }));
         // The round fails unless it ends before the cut.
         let _ = self.round().await;

@@ -347,6 +347,14 @@ impl Mirror<'_> {
             };
             let proof = self.proof(parent, name, &old.1).await?;
             self.evict(&parent.secondary, name, old, occasion, proof).await?;
+            // An interrupted rename between subvolumes can leave a second file, which appears when the first has gone.
+            let secondary = self.volumes.secondary;
+            if secondary.is_distributed()
+                && let Some((next, _)) = self.volumes.lookup(secondary, &parent.secondary, name).await?
+                && next.gfid != old.0.gfid
+            {
+                return Err(Errno::AGAIN).during(Step::Remove);
+            }
         }
         let Some((original, model)) = &meanings.wanted else { return Ok(()) };
         Box::pin(self.release(model.gfid)).await?;
