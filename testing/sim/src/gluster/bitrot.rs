@@ -41,6 +41,12 @@ fn signed_files(image: &Image) -> impl Iterator<Item = (Ino, Id)> {
         .filter_map(|(at, node)| Some((at, id_of(node)?)))
 }
 
+/// A copy that self-heal has created blames its own brick until it is filled. It has only what clients have written since.
+fn is_unfilled(node: &Node, brick: usize) -> bool {
+    let changelog = node.xattr(&format!("trusted.afr.v-client-{brick}"));
+    changelog.and_then(<[u8]>::first_chunk::<4>).is_some_and(|data_count| *data_count != [0; 4])
+}
+
 fn damaged_files(image: &Image) -> Vec<Id> {
     image
         .nodes
@@ -113,7 +119,12 @@ impl World {
     pub fn restore_removed_files(&self, brick: usize) {
         let (disk, set) = (&self.servers[brick].disk, self.shape.bricks_of(brick / self.shape.replicas()));
         let copy_on = |other: usize, inode: Id| {
-            let is_it = |node: &&Node| node.names > 1 && id_of(node) == Some(inode) && !node.data.is_empty();
+            let is_it = |node: &&Node| {
+                node.names > 1
+                    && id_of(node) == Some(inode)
+                    && !node.data.is_empty()
+                    && !is_unfilled(node, other)
+            };
             self.servers[other]
                 .disk
                 .inspect(|image| Some(handle(image.nodes.iter().find(is_it)?.xattr(GFID)?.try_into().ok()?)))

@@ -184,6 +184,7 @@ impl Runner {
     }
 
     pub fn load_volfile(&mut self, phase: Phase) {
+        self.world.lock().phase = phase;
         let done = self.world.lock().commands_done;
         self.graph = Graph::read(&self.shape.volfile(phase, done)).expect("a volfile");
         self.lower_graph = Graph::read(&self.shape.lower_volfile(phase, done)).expect("a volfile");

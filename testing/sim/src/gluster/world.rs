@@ -27,7 +27,7 @@ use super::faults::FaultTrigger;
 use super::history::{History, Id, Key};
 use super::locks::HeldLocks;
 use super::scoping::ParkedReply;
-use super::shape::{Shape, VOLUME_ID};
+use super::shape::{Phase, Shape, VOLUME_ID};
 use super::write_buffers::WriteBuffers;
 use super::{MS, trace};
 use crate::queue::Queue;
@@ -174,6 +174,8 @@ pub struct World {
     pub locks: HeldLocks,
     /// The number of commands of the change of bricks that have been run.
     pub commands_done: usize,
+    /// Selects the volfile that a new mount gets.
+    pub phase: Phase,
     /// `remove-brick commit` has run during the workload.
     pub has_lost_subvolume: bool,
     /// The simulated operation that is currently running. Its number is embedded in any gfid that is
@@ -244,6 +246,7 @@ impl SharedWorld {
             write_buffers: WriteBuffers::default(),
             locks: HeldLocks::default(),
             commands_done: 0,
+            phase: Phase::Before,
             has_lost_subvolume: false,
             creator: None,
             rebalance_wakes_at: 0,

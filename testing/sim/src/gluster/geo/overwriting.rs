@@ -10,7 +10,6 @@ use rustix::fs::FileType;
 use super::comparison::check_arrival;
 use super::{APPLICATION_PID, Session, Site};
 use crate::gluster::mount::Mount;
-use crate::gluster::shape::Phase;
 
 pub const NAME: &[u8] = b"overwritten";
 const OLD: &[u8] = b"the first version, whole";
@@ -24,7 +23,10 @@ const STALL_MAX_S: u64 = 30;
 pub fn open_sharded(mount: &Mount, site: Site) -> FileSystem {
     let shape = mount.world().shape.clone();
     let (mut text, top) = match site {
-        Site::Near => (shape.lower_volfile(Phase::Before, 0), "v-dht"),
+        Site::Near => {
+            let world = mount.world();
+            (shape.lower_volfile(world.phase, world.commands_done), "v-dht")
+        }
         Site::Far => (shape.secondary_volfile(), "s-dht"),
     };
     if let Some(bytes) = shape.shard_bytes {
