@@ -70,7 +70,13 @@ impl Candidate<'_> {
     async fn migrate(&self, hashed: usize, names: &mut Vec<Name>) -> Result<Outcome> {
         let place = Loc::Name(self.parent, self.name);
         for _ in 0..ATTEMPTS_MAX {
-            let found = optional(self.volume.subvolumes[self.at].lookup(&dht_caller(), place).await)?;
+            let found = match self.volume.subvolumes[self.at].lookup(&dht_caller(), place).await {
+                Err(Errno::NODATA) => {
+                    optional(Box::pin(self.assign_gfid()).await)?;
+                    continue;
+                }
+                found => optional(found)?,
+            };
             let Some(found) = found.filter(|found| !found.is_link_file()) else {
                 return Ok(Outcome::Settled);
             };
@@ -95,6 +101,12 @@ impl Candidate<'_> {
             }
         }
         Ok(Outcome::Skipped(SkipReason::KeepsChanging))
+    }
+
+    /// A file that was put on its brick directly has no gfid until a client looks it up.
+    async fn assign_gfid(&self) -> Result<()> {
+        let parent = self.volume.resolver().resolve(self.parent).await?;
+        self.volume.resolver().lookup_strictly(&dht_caller(), &parent, self.name).await.map(drop)
     }
 
     async fn attempt(
