@@ -13,6 +13,7 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT, shard};
 use rustix::fs::FileType;
+use uuid::Uuid;
 
 use super::aside::Aside;
 use super::metadata::{ctime, mtime};
@@ -90,7 +91,12 @@ impl Mirror<'_> {
             proof => proof,
         };
         let ignores_deletes = self.options.ignores_deletes;
-        NameCase { state: self.situation.state, elsewhere, occasion, proof, ignores_deletes }.verdict()
+        let case = NameCase { state: self.situation.state, elsewhere, occasion, proof, ignores_deletes };
+        let verdict = case.verdict();
+        if verdict == NameVerdict::Keep {
+            tracing::info!(gfid = %Uuid::from_bytes(found.gfid), ?case, "geo-replication keeps an inode");
+        }
+        verdict
     }
 
     pub(super) async fn evict(
