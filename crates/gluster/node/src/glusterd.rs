@@ -73,6 +73,7 @@ mod servers;
 mod service;
 mod settings;
 mod snapshots;
+mod standing;
 mod state_file;
 mod store_files;
 mod store_writer;

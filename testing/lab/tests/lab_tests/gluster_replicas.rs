@@ -619,6 +619,70 @@ fn a_replica_stays_while_the_others_lack_its_files() {
 }
 
 #[test]
+fn a_server_that_was_detached_while_off_serves_nothing() {
+    if !can_run("a_server_that_was_detached_while_off_serves_nothing") {
+        return;
+    }
+    let lab = servers("detached", &["a", "b", "c"]);
+    lab.inside("a", "gluster peer probe b && gluster peer probe c");
+    gluster(&lab, "a", "volume create v replica 3 a:/bricks/v b:/bricks/v c:/bricks/v");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && echo deleted > /v/f && sync /v/f /v");
+    lab.inside("c", "sync -f /var/lib/glusterd /bricks");
+    lab.fault(&["power-cut", "c"]);
+    lab.wait_until(TIMEOUT, "a", &format!("{GLUSTER} volume remove-brick v replica 2 c:/bricks/v force"));
+    gluster(&lab, "a", "peer detach c");
+    lab.inside("a", "rm /v/f && umount /v");
+
+    lab.fault(&["power-on", "c"]);
+    lab.inside("c", &format!("mount /dev/xvdb /bricks && test -e /bricks/v/f && : > /var/log/glusterfs/glusterd.log && {START_GLUSTERD}"));
+    lab.wait_until(TIMEOUT, "c", "gluster volume list 2>&1 | grep 'No volumes'");
+    lab.wait_until(TIMEOUT, "c", "grep 'c:/bricks/v stays stopped' /var/log/glusterfs/glusterd.log");
+    lab.inside("c", "! grep 'c:/bricks/v: process' /var/log/glusterfs/glusterd.log");
+    gluster(&lab, "a", "peer probe c");
+}
+
+#[test]
+fn the_copy_of_a_brick_without_replicas_is_whole_and_current() {
+    if !can_run("the_copy_of_a_brick_without_replicas_is_whole_and_current") {
+        return;
+    }
+    let lab = servers("copied", &["a"]);
+    gluster(&lab, "a", "volume create v a:/bricks/2");
+    gluster(&lab, "a", "volume start v");
+    write_files(&lab, "old");
+    gluster(&lab, "a", START_RESET);
+    lab.inside("a", &format!("{STOP_GLUSTERD}; {START_GLUSTERD}"));
+    lab.wait_until(TIMEOUT, "a", "grep 'a:/bricks/2 stays stopped' /var/log/glusterfs/glusterd.log");
+
+    lab.inside("a", "mv /bricks/2 /bricks/old");
+    for (omitted, lacking) in [("links", "without its hard links"), ("xattr", "without its xattrs")] {
+        lab.inside("a", &format!("cd /bricks && rm -rf 2 && cp -a --no-preserve={omitted} old 2"));
+        refuses(&lab, COMMIT_RESET, lacking);
+    }
+    lab.inside("a", "cd /bricks && rm -rf 2 && cp -a old 2");
+    gluster(&lab, "a", COMMIT_RESET);
+    kill_brick(&lab, "a", "2");
+    lab.inside("a", &format!("{STOP_GLUSTERD}; {START_GLUSTERD}"));
+    lab.wait_until(TIMEOUT, "a", "mount -t glusterfs a:/v /v");
+    assert_eq!(lab.inside("a", "cat /v/f && umount /v"), "old\n");
+}
+
+#[test]
+fn files_from_before_the_volume_leave_their_brick() {
+    if !can_run("files_from_before_the_volume_leave_their_brick") {
+        return;
+    }
+    let lab = servers("predating", &["a"]);
+    lab.inside("a", "mkdir -p /bricks/2/d && echo precious | tee /bricks/2/f /bricks/2/d/g");
+    gluster(&lab, "a", "volume create v a:/bricks/1 a:/bricks/2 force");
+    gluster(&lab, "a", "volume start v");
+    gluster(&lab, "a", "volume remove-brick v a:/bricks/2 start");
+    lab.wait_until(TIMEOUT, "a", &format!("{GLUSTER} volume remove-brick v a:/bricks/2 commit"));
+    assert_eq!(lab.inside("a", "cat /bricks/1/f /bricks/1/d/g"), "precious\nprecious\n");
+}
+
+#[test]
 fn overlapping_direct_writes_leave_the_replicas_equal() {
     if !can_run("overlapping_direct_writes_leave_the_replicas_equal") {
         return;

@@ -2,6 +2,7 @@
 //! refusal, because moving the directory aside is always possible and loses nothing.
 
 mod contents;
+mod copies;
 pub mod founding;
 mod past;
 mod place;
@@ -13,6 +14,7 @@ use gluster_api::{Brick, Refusal, Volume};
 
 use super::local_server::LocalServer;
 pub use contents::{Contents, Origin};
+use copies::Omission;
 pub use past::Past;
 pub use service_record::ServiceRecord;
 
@@ -55,6 +57,18 @@ pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Resu
         (_, Origin::OtherBrick(other)) => {
             format!("holds another brick of this volume, last served as {other}. {RIGHT_DISK}")
         }
+        (_, Origin::FlawedCopy(omission)) => {
+            let lacking = if *omission == Omission::HardLinks { "hard links" } else { "xattrs" };
+            let otherwise = match purpose {
+                Purpose::Replica => "Or empty the directory, and let self-heal fill it",
+                _ => {
+                    "If the original is lost, move the copy aside, commit an empty directory, and copy the files into a mount"
+                }
+            };
+            format!(
+                "is a copy of a brick without its {lacking}. Copy it again with 'cp -a' or 'rsync -aHAX'. {otherwise}"
+            )
+        }
         (Purpose::Replica, Origin::Plain) => {
             format!("holds files that are not the volume's, and self-heal would delete them. {RIGHT_DISK}")
         }
@@ -88,6 +102,7 @@ mod tests {
             (Origin::Unrecorded, true, [true, false, true, true]),
             (Origin::Superseded, true, [true, false, false, true]),
             (Origin::Superseded, false, [true, true, false, true]),
+            (Origin::FlawedCopy(Omission::HardLinks), true, [true, false, false, false]),
             (Origin::Plain, true, [true, false, false, true]),
             (Origin::OtherBrick("a:/2".into()), true, [true, false, false, false]),
             (Origin::OtherVolume(Uuid::nil()), true, [true, false, false, false]),

@@ -49,6 +49,7 @@ use super::service::ManagementService;
 use super::snapshots::{
     Housekeeping, Participant, SnapshotAdmin, SnapshotDaemons, SnapshotOrders, SnapshotServing, SnapshotWatch,
 };
+use super::standing::StandingCheck;
 use super::state_file::StateFile;
 use super::store_writer::StoreWriter;
 use super::volfiles::Volfiles;
@@ -62,6 +63,7 @@ pub struct Jobs {
     pub reporter: Reporter,
     pub peer_monitor: Arc<PeerMonitor>,
     pub membership: Arc<Membership>,
+    pub standing: Arc<StandingCheck>,
     pub protocol: Arc<PoolProtocol>,
     pub rebalance: Arc<RebalanceProcesses>,
     pub self_heal: Arc<SelfHealDaemon>,
@@ -115,7 +117,13 @@ impl Jobs {
         let snapshots = own.snapshot_housekeeping(&servers, &proposer);
         let commands =
             own.commands(servers, proposer, peer_admin.clone(), identity.clone(), snapshots.admin.clone());
-        let reconciler = own.reconciler();
+        let standing = Arc::new(StandingCheck {
+            local: own.local.clone(),
+            consensus: own.consensus.clone(),
+            client: own.client.clone(),
+            membership: own.membership.clone(),
+        });
+        let reconciler = own.reconciler(standing.clone());
         let snapshot_watch = Arc::new(SnapshotWatch::new(own.local.clone()));
         let reporter = Reporter::new(
             own.local.clone(),
@@ -167,6 +175,7 @@ impl Jobs {
             reporter,
             peer_monitor,
             membership,
+            standing,
             protocol,
             rebalance,
             self_heal,
@@ -314,7 +323,7 @@ impl LocalJobs {
         })
     }
 
-    fn reconciler(&self) -> Reconciler {
+    fn reconciler(&self, standing: Arc<StandingCheck>) -> Reconciler {
         let local = &self.local;
         let starter = BrickStarter::new(
             local.clone(),
@@ -338,6 +347,7 @@ impl LocalJobs {
             provisional: self.provisional.clone(),
             snapshots: self.snapshot_serving.clone(),
             snapshot_daemons: self.snapshot_daemons.clone(),
+            standing,
             starter,
         }
     }

@@ -64,6 +64,7 @@ impl Manager {
         spawn("provisional", &jobs.provisional, |job| job.supervise())?;
         spawn("server-quorum", &jobs.bricks, |job| job.enforce_server_quorum())?;
         spawn("snapshot-removal", &jobs.snapshots, |job| job.remove_unused_bricks())?;
+        spawn("standing", &jobs.standing, |job| job.watch())?;
         spawn("rejoining", &jobs.membership, |job| job.rejoin_if_lost())?;
         Ok(Self { jobs, consensus })
     }

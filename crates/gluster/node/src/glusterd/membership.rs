@@ -111,6 +111,14 @@ impl Membership {
         self.change_pool(Secret::new(), self.log_of_own_pool());
     }
 
+    /// Like [`Self::leave`], unless an invitation or the pool's log has replaced the configuration `pool`.
+    pub fn leave_unless_changed(&self, pool: &Arc<Pool>) {
+        let _guard = self.secret.lock_for_invitation();
+        if Arc::ptr_eq(pool, &self.local.pool()) {
+            self.leave();
+        }
+    }
+
     fn log_of_own_pool(&self) -> RaftStorage {
         RaftStorage::alone(&raft_log_path(&self.local.settings), self.local.id, self.local.pool().op_version)
     }

@@ -180,7 +180,9 @@ impl PeerAdmin {
                 &PeerRequest::Leave,
             ) {
                 Ok(_) => return Ok(()),
-                Err(error) => tracing::warn!("cannot notify {host} that it was detached: {error}"),
+                Err(error) => {
+                    tracing::info!("{host} will learn that it was detached when it returns: {error}")
+                }
             }
         }
         Ok(())

@@ -8,6 +8,7 @@ use gluster_engine::pool::PROTOCOL;
 use threads::Instant;
 use uuid::Uuid;
 
+use super::admission::ServiceRecord;
 use super::brick_access::BrickAccess;
 use super::brick_supervisor::BrickSupervisor;
 use super::configuration::SETTLE_TIMEOUT;
@@ -25,6 +26,7 @@ use super::replicas::{self, Inspector};
 use super::scrubbing::Scrubbing;
 use super::self_heal_daemon::SelfHealDaemon;
 use super::snapshots::{self, Participant};
+use super::standing::Standing;
 use super::store_writer::StoreWriter;
 use super::watchers::Watchers;
 use super::{admission, brick_path, expected_mounts};
@@ -80,6 +82,21 @@ impl PeerRequests {
                 threads::sleep(LAG_POLL);
             }
         }
+        Ok(())
+    }
+
+    fn stop_for_reset(&self, name: &str, path: &str) -> Result<(), Refusal> {
+        self.consensus.refresh();
+        self.provisional.keep_stopped(name, path);
+        let pool = self.local.pool();
+        let Ok(volume) = pool.volume(name) else { return Ok(()) };
+        let Ok(brick) = self.local.brick(volume, path) else { return Ok(()) };
+        if !volume.is_redundant() {
+            let recorded = ServiceRecord::new(&self.local, volume.id, brick).begin_reset();
+            recorded
+                .map_err(|error| Refusal(format!("cannot record that {brick} is being reset: {error}")))?;
+        }
+        self.processes.stop_brick(name, brick);
         Ok(())
     }
 
@@ -203,15 +220,7 @@ impl PeerRequests {
                 || PeerReply::Refused(Refusal("this server has no Raft log".into())),
                 PeerReply::Log,
             ),
-            PeerRequest::StopBrick { volume, path } => {
-                self.consensus.refresh();
-                self.provisional.keep_stopped(&volume, &path);
-                let pool = self.local.pool();
-                if let Ok(brick) = pool.volume(&volume).and_then(|volume| self.local.brick(volume, &path)) {
-                    self.processes.stop_brick(&volume, brick);
-                }
-                PeerReply::Done
-            }
+            PeerRequest::StopBrick { volume, path } => done(self.stop_for_reset(&volume, &path)),
             PeerRequest::SwitchBrick { volume, path, implementation, force } => self
                 .bricks
                 .switch(&volume, &path, implementation, force)
@@ -229,6 +238,9 @@ impl PeerRequests {
                     }
                     Err(error) => PeerReply::Refused(Refusal(error.to_string())),
                 }
+            }
+            PeerRequest::Standing { server } => {
+                PeerReply::Standing(Standing::of(server, &self.local, &self.consensus))
             }
             PeerRequest::Leave => {
                 self.membership.leave();

@@ -319,6 +319,10 @@ pub enum PeerRequest {
         /// Proceed even if other replicas still need healing from this brick.
         force: bool,
     },
+    /// Asks whether `server` is still a member, and which bricks it has. Needs protocol 1.
+    Standing {
+        server: Uuid,
+    },
     /// Tells the receiving server that `peer detach` has removed it from the pool.
     Leave,
     /// Asks the server to write its store files and to confirm that it has applied `gluster hand-back`.
@@ -346,6 +350,7 @@ pub enum PeerReply {
         fragments: Vec<Fragment>,
         paths: Vec<String>,
     },
+    Standing(super::standing::Standing),
     /// The reply to `ListNames`.
     Names(NamePage),
     /// The reply to `ExamineNames`, for the first of the names.

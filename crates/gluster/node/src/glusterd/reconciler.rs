@@ -26,6 +26,7 @@ use super::quota_processes::QuotaProcesses;
 use super::raft_transport::RaftTransport;
 use super::self_heal_daemon::SelfHealDaemon;
 use super::snapshots::{SnapshotDaemons, SnapshotServing};
+use super::standing::StandingCheck;
 use super::store_writer::StoreWriter;
 use super::volfiles::Volfiles;
 use super::watchers::Watchers;
@@ -59,6 +60,7 @@ pub struct Reconciler {
     pub(super) provisional: Arc<Provisional>,
     pub(super) snapshots: Arc<SnapshotServing>,
     pub(super) snapshot_daemons: Arc<SnapshotDaemons>,
+    pub(super) standing: Arc<StandingCheck>,
     pub(super) starter: BrickStarter,
 }
 
@@ -73,6 +75,7 @@ impl Reconciler {
             self.raft_transport.retain(|number| pool.peers.iter().any(|peer| raft_id(peer.id) == number));
             if is_replicated && before.peers.is_empty() {
                 self.multiplexer.await_options(&pool);
+                self.starter.take_standings(self.standing.before_starting(&pool));
             }
             self.provisional.confirm(&pool);
             let events = hooks.before(&before, &changes);
@@ -162,7 +165,8 @@ impl Reconciler {
         }
         let stays = |brick: &Brick| new.is_some_and(|new| self.local.brick(new, &brick.path).is_ok());
         for brick in self.local.bricks(old).filter(|brick| !stays(brick)) {
-            let _ = ServiceRecord::new(&self.local, old.id, brick).forget();
+            let record = ServiceRecord::new(&self.local, old.id, brick);
+            let _ = record.forget().and(record.end_reset());
         }
         if served.is_none() {
             self.self_heal.stop_separate_daemon(old);

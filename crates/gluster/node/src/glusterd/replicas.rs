@@ -53,8 +53,14 @@ pub struct Invocation {
 }
 
 fn refusal(volume: &Volume, what: &str, danger: &Hazard) -> Refusal {
+    let is_heal_off = volume.state == VolumeState::Started && !volume.wants_self_heal();
+    let enable = if is_heal_off {
+        format!("run 'gluster volume heal {} enable', ", volume.name)
+    } else {
+        String::new()
+    };
     Refusal(format!(
-        "{what}: {}. Nothing was changed. Bring all bricks up ('gluster volume start {name} force'), wait until 'gluster \
+        "{what}: {}. Nothing was changed. Bring all bricks up ('gluster volume start {name} force'), {enable}wait until 'gluster \
          volume heal {name} info' lists nothing, and try again. If the data is lost for good, repeat the command with \
          --accept-data-loss",
         danger.reason,

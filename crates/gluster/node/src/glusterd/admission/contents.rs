@@ -8,6 +8,7 @@ use gluster_api::Brick;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::copies::{Omission, omission};
 use super::service_record::{ServiceRecord, Stamp};
 use crate::glusterd::brick_path;
 use crate::glusterd::local_server::LocalServer;
@@ -33,6 +34,7 @@ pub enum Origin {
     OtherVolume(Uuid),
     /// It has files, and has never been a brick.
     Plain,
+    FlawedCopy(Omission),
     /// It is this brick of another volume, under a second path.
     Alias(String),
 }
@@ -75,6 +77,9 @@ fn origin(local: &LocalServer, volume_id: Uuid, brick: &Brick, has_entries: bool
     }
     if !is_served && owner.is_none() {
         return Origin::Plain;
+    }
+    if is_served && let Some(omission) = omission(root) {
+        return Origin::FlawedCopy(omission);
     }
     match (Stamp::of_directory(volume_id, brick), ServiceRecord::new(local, volume_id, brick).read()) {
         (Some(found), Some(recorded)) if found == recorded => Origin::Current,

@@ -77,13 +77,35 @@ impl<'a> ServiceRecord<'a> {
     }
 
     pub fn forget(&self) -> io::Result<()> {
-        let file = self.file();
-        match fs::remove_file(&file).and_then(|()| File::open(&self.store)?.sync_all()) {
+        self.remove(&self.file())
+    }
+
+    fn remove(&self, file: &Path) -> io::Result<()> {
+        match fs::remove_file(file).and_then(|()| File::open(&self.store)?.sync_all()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(io::Error::new(error.kind(), format!("{}: {error}", file.display())))
             }
             _ => Ok(()),
         }
+    }
+
+    fn reset_mark(&self) -> PathBuf {
+        self.file().with_extension("reset")
+    }
+
+    /// Records that a brick without replicas is stopped while its files are copied to a new disk. If it ran again
+    /// meanwhile, the copy would lack what clients then write.
+    pub fn begin_reset(&self) -> io::Result<()> {
+        fs::create_dir_all(&self.store)?;
+        write_atomically(&self.reset_mark(), b"", 0o600)
+    }
+
+    pub fn is_being_reset(&self) -> bool {
+        self.reset_mark().exists()
+    }
+
+    pub fn end_reset(&self) -> io::Result<()> {
+        self.remove(&self.reset_mark())
     }
 
     /// Records the directory of a running brick. A failure is only logged, because a brick must run on a full disk.

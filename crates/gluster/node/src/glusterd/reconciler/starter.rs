@@ -20,6 +20,7 @@ use crate::glusterd::consensus::Committed;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::new_bricks::HealMarker;
 use crate::glusterd::processes::Processes;
+use crate::glusterd::standing::Standing;
 use crate::glusterd::{brick_path, expected_mounts, replicas, snapshots};
 
 /// The interval between attempts to start a delayed brick.
@@ -58,6 +59,8 @@ pub struct BrickStarter {
     absent: Vec<(Uuid, Brick, AbsentBrick)>,
     /// How many starts in a row have timed out, by the path of a brick that is tried again.
     slow_starts: HashMap<String, u32>,
+    /// What other servers knew when this one started.
+    standings: Vec<Standing>,
 }
 
 impl BrickStarter {
@@ -75,6 +78,27 @@ impl BrickStarter {
             waiting: Vec::default(),
             absent: Vec::default(),
             slow_starts: HashMap::default(),
+            standings: Vec::default(),
+        }
+    }
+
+    pub fn take_standings(&mut self, standings: Vec<Standing>) {
+        self.standings = standings;
+    }
+
+    /// Why a brick must not start with the others. `is_asked_for` holds after `volume start`.
+    fn reason_to_stay_stopped(
+        &self,
+        volume: &Volume,
+        brick: &Brick,
+        is_asked_for: bool,
+    ) -> Option<&'static str> {
+        if self.standings.iter().any(|standing| standing.has_removed(volume, brick)) {
+            Some("it has left its volume while this server was away")
+        } else if !is_asked_for && ServiceRecord::new(&self.local, volume.id, brick).is_being_reset() {
+            Some("it waits for 'reset-brick … commit'")
+        } else {
+            None
         }
     }
 
@@ -95,6 +119,13 @@ impl BrickStarter {
                 ServiceRecord::new(&self.local, volume.id, brick).update(volume);
             }
         }
+        let is_start =
+            |change: &Change| matches!(change, Change::Start { volume: name, .. } if *name == volume.name);
+        let is_asked_for = old.is_some() && changes.iter().any(is_start);
+        bricks.retain(|brick| {
+            let reason = self.reason_to_stay_stopped(volume, brick, is_asked_for);
+            reason.inspect(|reason| tracing::info!("brick {brick} stays stopped: {reason}")).is_none()
+        });
         bricks.retain(|brick| {
             let ready = snapshots::make_ready(volume, brick);
             ready.inspect_err(|error| tracing::error!("brick {brick} cannot be started: {error:#}")).is_ok()
