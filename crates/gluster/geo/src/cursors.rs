@@ -124,22 +124,40 @@ impl Layout {
             .collect()
     }
 
-    /// The serial number of the last stamp whose changes all sets can have, as far as they depend on some of their
-    /// replicas. A later stamp shows that a set has fallen back to a stale one.
-    pub(crate) fn surviving_serial(&self, pages: &Pages) -> Option<u64> {
+    /// The sets that depend on some of their replicas.
+    pub(crate) fn remnants(&self, pages: &Pages) -> Vec<Remnant> {
         if self.data_bricks.is_some() {
-            return None;
+            return Vec::new();
         }
         let of_brick = |at: usize| {
             let page = &pages[at].as_ref().ok().filter(|read| read.is_running)?.page;
-            Some(page.next.serial?.saturating_add(if was_interrupted(page) { 0 } else { SERIAL_LAG_MAX }))
+            let serial = page.next.serial.filter(|_| !self.arbiters.contains(&at))?;
+            Some(serial.saturating_add(if was_interrupted(page) { 0 } else { SERIAL_LAG_MAX }))
         };
-        let of_set = |set: Range<usize>| {
-            let serials: Vec<Option<u64>> =
-                set.filter(|at| !self.arbiters.contains(at)).map(of_brick).collect();
-            if serials.contains(&None) { serials.into_iter().flatten().max() } else { None }
+        let of_set = |(set, bricks): (usize, Range<usize>)| {
+            let lacks_data = bricks.clone().any(|at| !self.arbiters.contains(&at) && of_brick(at).is_none());
+            let serial = bricks.clone().filter_map(of_brick).max().filter(|_| lacks_data)?;
+            Some(Remnant { set, serial, are_absent: bricks.map(|at| of_brick(at).is_none()).collect() })
         };
-        self.sets().filter_map(of_set).min()
+        self.sets().enumerate().filter_map(of_set).collect()
+    }
+}
+
+/// The running replicas of a set whose others are down or new.
+#[derive(Debug)]
+pub struct Remnant {
+    set: usize,
+    /// The serial number of the last stamp whose changes one of them can have.
+    serial: u64,
+    /// For each brick of the set, whether it is not among them. An arbiter never is.
+    are_absent: Vec<bool>,
+}
+
+impl Remnant {
+    /// Whether the set may have lost changes that the stamp with `serial` covers. Only a quorum of absent bricks can have
+    /// accepted a change that all the others lack. `is_quorum` is given the set's number and some of its bricks.
+    pub(crate) fn has_fallen_back(&self, serial: u64, is_quorum: impl Fn(usize, &[bool]) -> bool) -> bool {
+        self.serial < serial && is_quorum(self.set, &self.are_absent)
     }
 }
 
@@ -258,13 +276,22 @@ mod tests {
         };
         let layout = Layout { version: 0, bricks: 2, set_size: 2, arbiters: Vec::new(), data_bricks: None };
         let stale = brick(Some(4), true, true);
-        let beside_stale = |other| layout.surviving_serial(&vec![other, Ok(stale.clone())]);
+        let surviving_serial = |pages: Pages| layout.remnants(&pages).first().map(|remnant| remnant.serial);
+        let beside_stale = |other| surviving_serial(vec![other, Ok(stale.clone())]);
         assert_eq!(beside_stale(Err(String::new())), Some(4));
         assert_eq!(beside_stale(Ok(brick(Some(5), false, false))), Some(4), "the good replica is down");
         assert_eq!(beside_stale(Ok(brick(None, false, true))), Some(4), "it has been replaced");
         assert_eq!(beside_stale(Ok(brick(Some(5), false, true))), None);
         let steady = Ok(brick(Some(4), false, true));
-        assert_eq!(layout.surviving_serial(&vec![Err(String::new()), steady]), Some(5), "its cursor may lag");
+        assert_eq!(surviving_serial(vec![Err(String::new()), steady]), Some(5), "its cursor may lag");
+
+        let triple = Layout { bricks: 3, set_size: 3, ..layout.clone() };
+        let has_fallen_back = |pages: Pages| {
+            let is_majority = |_, bricks: &[bool]| bricks.iter().filter(|is_in| **is_in).count() >= 2;
+            triple.remnants(&pages)[0].has_fallen_back(9, is_majority)
+        };
+        assert!(!has_fallen_back(vec![Ok(stale.clone()), Ok(stale.clone()), Err(String::new())]));
+        assert!(has_fallen_back(vec![Ok(stale.clone()), Ok(brick(None, false, true)), Err(String::new())]));
 
         let healer = BrickPage { has_pending_heals: true, ..brick(Some(5), false, true) };
         assert_eq!(layout.unhealed(&vec![Ok(healer.clone()), Ok(stale.clone())]), [1]);

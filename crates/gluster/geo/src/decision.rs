@@ -13,7 +13,7 @@ use crate::State;
 /// Where the inode is, apart from the secondary's name that is in question.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Elsewhere {
-    /// Both volumes have it under another name.
+    /// Both volumes have it under another name, or it is the unfinished duplicate of a file that the secondary still has.
     Linked,
     /// The primary has it under another name.
     Moved,

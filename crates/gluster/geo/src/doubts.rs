@@ -82,9 +82,10 @@ impl Doubts {
         self.0.iter().flat_map(|group| &group.findings.extras).any(|(parent, _)| *parent != shard::DIRECTORY)
     }
 
-    /// Drops the doubts about names that records have named.
+    /// Drops the doubts about names that records have named. A later difference in such a name has a record of its own.
     pub fn explain(&mut self, recorded: &BTreeSet<Entry>) {
         for group in &mut self.0 {
+            group.findings.extras.retain(|entry| !recorded.contains(entry));
             group.findings.unrecorded.retain(|entry| !recorded.contains(entry));
         }
         self.0.retain(|group| group.findings.len() > 0);
@@ -122,5 +123,14 @@ mod tests {
         assert_eq!(doubts.take_due(21).len(), 0);
         assert_eq!(doubts.take_due(22).unrecorded, names("lost"));
         assert_eq!(doubts.limit(30), Some(30));
+    }
+
+    #[test]
+    fn a_record_settles_a_name_that_a_crawl_has_questioned() {
+        let name = BTreeSet::from([([1; 16], b"replaced".to_vec())]);
+        let mut doubts = Doubts::default();
+        doubts.add(Findings { extras: name.clone(), ..Findings::default() }, 20, None);
+        doubts.explain(&name);
+        assert!(doubts.is_empty());
     }
 }

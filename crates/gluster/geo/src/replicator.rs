@@ -12,7 +12,7 @@ use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
 use crate::batch::Batch;
-use crate::cursors::{Cursors, successful};
+use crate::cursors::{Cursors, Remnant, successful};
 use crate::error::{During, Error, Failure, Step, Subject};
 use crate::mirror::Situation;
 use crate::replicas::Replicas;
@@ -55,8 +55,7 @@ pub struct Work {
     synced_s: u64,
     /// The serial number of the last stamp that each subvolume of the primary has seen.
     serials: Vec<u64>,
-    /// The serial number of the last stamp whose changes the running replicas can have, if others are missing.
-    surviving_serial: Option<u64>,
+    remnants: Vec<Remnant>,
     /// The positions of the replicas that run again, but may still lack changes.
     unhealed: Vec<usize>,
     replicas: Replicas,
@@ -189,10 +188,10 @@ impl Replicator {
             self.report.bricks.iter().filter_map(|at| Some(pages[*at].as_ref().ok()?.page.read_until_s));
         let read_until_s = if self.report.backlog_bytes == 0 { times.min() } else { None };
         let serials = layout.serials(&pages);
-        let surviving_serial = layout.surviving_serial(&pages);
+        let remnants = layout.remnants(&pages);
         let unhealed = layout.unhealed(&pages);
         let replicas = Replicas::new(layout, &pages);
-        Ok(Some(Work { batch, pages, read_until_s, synced_s, serials, surviving_serial, unhealed, replicas }))
+        Ok(Some(Work { batch, pages, read_until_s, synced_s, serials, remnants, unhealed, replicas }))
     }
 
     /// Acts on what an earlier process has stored in a cursor.
@@ -346,8 +345,10 @@ impl Replicator {
         state(self).check_may_copy(&stamps, round.protection)?;
 
         let review = self.stamper.review(round, &stamps, &work.serials, self.lineage).await;
-        let has_fallen_back =
-            work.surviving_serial.zip(stamps.newest()).is_some_and(|(serial, stamp)| serial < stamp.serial);
+        let is_quorum = |set: usize, bricks: &[bool]| volumes.primary.health().could_serve(set, bricks);
+        let has_fallen_back = stamps.newest().is_some_and(|stamp| {
+            work.remnants.iter().any(|remnant| remnant.has_fallen_back(stamp.serial, is_quorum))
+        });
         if review.has_primary_gone_back || has_fallen_back {
             self.lineage = Lineage::Broken;
             self.backlog.begin_comparison(Some(work.synced_s));

@@ -6,6 +6,7 @@ use gluster_client::{Errno, Inode};
 use gluster_format::Gfid;
 use gluster_format::rpc::Caller;
 use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 use super::Mirror;
 use crate::paths::{KEPT, PARKED, paths_of};
@@ -28,6 +29,16 @@ pub fn aside_name(gfid: Gfid, name: &[u8]) -> Vec<u8> {
     let mut unique = [prefix.as_bytes(), name.strip_prefix(prefix.as_bytes()).unwrap_or(name)].concat();
     unique.truncate(NAME_BYTES_MAX);
     unique
+}
+
+/// `GFID.PURPOSE`, the name of a duplicate of that inode while it is being made.
+pub fn duplicate_name(original: Gfid, purpose: &str) -> Vec<u8> {
+    format!("{}.{purpose}", Uuid::from_bytes(original)).into_bytes()
+}
+
+/// *Invariant:* while a duplicate has such a name, its original has not changed.
+pub fn is_duplicate_name(name: &[u8]) -> bool {
+    name.get(Hyphenated::LENGTH) == Some(&b'.')
 }
 
 impl Mirror<'_> {

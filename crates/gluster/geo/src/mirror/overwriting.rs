@@ -13,7 +13,7 @@ use gluster_format::{Gfid, shard};
 use rustix::fs::FileType;
 
 use super::Mirror;
-use super::aside::{Aside, aside_name};
+use super::aside::{Aside, aside_name, duplicate_name};
 use super::contents::{Changes, Original};
 use super::inodes::Update;
 use super::metadata::{ctime, is_file, mtime, permissions};
@@ -151,8 +151,7 @@ impl Mirror<'_> {
         original: &Original<'_>,
         parking: &Inode,
     ) -> Result<(Arc<Inode>, Vec<u8>)> {
-        let name =
-            [uuid::Uuid::from_bytes(original.attributes.gfid).to_string().as_bytes(), b".copy"].concat();
+        let name = duplicate_name(original.attributes.gfid, "copy");
         Ok((self.duplicate_as(original, parking, &name).await?, name))
     }
 

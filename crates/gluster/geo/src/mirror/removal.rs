@@ -15,7 +15,7 @@ use gluster_format::{Gfid, ROOT, shard};
 use rustix::fs::FileType;
 use uuid::Uuid;
 
-use super::aside::Aside;
+use super::aside::{Aside, is_duplicate_name};
 use super::metadata::{ctime, mtime};
 use super::names::Pair;
 use super::shards::shard_index;
@@ -212,10 +212,12 @@ impl Mirror<'_> {
                     }
                     return Ok(false);
                 }
-                let Some(elsewhere) = self.elsewhere_of_parked(&parked.1, is_settled, &stranded).await?
-                else {
-                    return Ok(false);
+                let elsewhere = if is_duplicate_name(name) {
+                    Some(Elsewhere::Linked)
+                } else {
+                    self.elsewhere_of_parked(&parked.1, is_settled, &stranded).await?
                 };
+                let Some(elsewhere) = elsewhere else { return Ok(false) };
                 let verdict = self.verdict(&parked.1, elsewhere, Occasion::Parked, Proof::Recorded);
                 self.carry_out(verdict, &parking, name, &parked, Proof::Recorded).await?;
                 Ok(verdict != NameVerdict::Leave)

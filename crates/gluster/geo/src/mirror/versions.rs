@@ -13,10 +13,9 @@ use gluster_client::{Errno, Inode};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
 use rustix::fs::FileType;
-use uuid::Uuid;
 
 use super::Mirror;
-use super::aside::{Aside, aside_name};
+use super::aside::{Aside, aside_name, duplicate_name};
 use super::contents::Original;
 use super::metadata::is_file;
 use super::shards::shard_name;
@@ -47,7 +46,7 @@ pub(super) struct Duplicate {
 
 /// The name of a copy while it is being made.
 pub(super) fn unfinished_name(original: Gfid) -> Vec<u8> {
-    format!("{}.unfinished", Uuid::from_bytes(original)).into_bytes()
+    duplicate_name(original, "unfinished")
 }
 
 impl<'a> Mirror<'a> {
