@@ -150,7 +150,7 @@ impl Mirror {
     fn grow_offline(&mut self, site: &Site, _rng: &mut Rng) -> Vec<Step> {
         let (primary, secondary) = roles(site);
         self.size_mib += GROWTH_MIB;
-        vec![
+        let enlarge = vec![
             Step::run(secondary, "drbdadm down r0"),
             self.enlarge_disks(secondary),
             load::progress(primary),
@@ -160,7 +160,8 @@ impl Mirror {
             Step::run(primary, "drbdadm up r0"),
             Step::run(secondary, "drbdadm up r0"),
             await_sync(primary),
-        ]
+        ];
+        [enlarge, promote(primary)].concat()
     }
 
     fn replace_disk(&mut self, _site: &Site, rng: &mut Rng) -> Vec<Step> {
