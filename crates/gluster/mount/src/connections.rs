@@ -28,7 +28,7 @@ use gluster_rpc::TlsConfig;
 use parking_lot::{Mutex, RwLock};
 
 use crate::reactor::Reactor;
-use crate::tunnel::Tunnel;
+use crate::tunnel::{HEARTBEAT_INTERVAL, Tunnel};
 use connecting::Connecting;
 use connection::Connection;
 pub use connection::uptime;
@@ -345,7 +345,8 @@ impl BrickConnections {
                         self.spawn(Box::pin(async move { volume.descriptors().reopen().await }));
                     }
                     observe::refresh();
-                    let ended = connection.run_timers(&link.liveness);
+                    let heartbeat = self.tunnel.get().map(|_| HEARTBEAT_INTERVAL);
+                    let ended = connection.run_timers(&link.liveness, heartbeat);
                     self.note_connection_change(link);
                     link.liveness.close();
                     *link.current.lock() = None;

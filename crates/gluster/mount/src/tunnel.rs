@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use gluster_format::volfile::Volume as Translator;
 use gluster_rpc::TlsConfig;
@@ -12,6 +13,10 @@ pub use crate::connections::connect_brick;
 use crate::management::{PORT, Server as Glusterd};
 use crate::portmap;
 use crate::tcp::prepare;
+
+/// A connection through a tunnel carries a call at least this often. TCP's keepalive ends at the tunnel's far end, so
+/// nothing else tells the other site that the client is alive.
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Reaches one volume of another site, as if from one of its servers.
 pub trait Tunnel: Send + Sync {

@@ -285,10 +285,10 @@ impl Connection {
 
     /// Runs the periodic work of a brick connection until it fails, and returns the failure. It renews the
     /// client's caching leases, sends held-back requests that no later call has taken along, and pings the
-    /// brick if it is silent.
-    pub fn run_timers(self: &Arc<Self>, liveness: &Liveness) -> io::Error {
+    /// brick if it is silent, and after each `heartbeat`.
+    pub fn run_timers(self: &Arc<Self>, liveness: &Liveness, heartbeat: Option<Duration>) -> io::Error {
         let mut state = self.state.lock();
-        let [mut renewed_at, mut checked_at] = [Instant::now(); 2];
+        let [mut renewed_at, mut checked_at, mut beaten_at] = [Instant::now(); 3];
         let (mut silence, mut reported_timeout_s) = (Silence::default(), self.first_ping_timeout_s);
         loop {
             let (xid, was_lingering) = (state.xid, state.is_lingering);
@@ -304,11 +304,13 @@ impl Connection {
                         &mut state,
                         io::Error::new(io::ErrorKind::TimedOut, "the brick does not answer"),
                     ),
-                    Verdict::Ping if state.outbox.is_empty() => {
-                        self.notify(&mut state, (DUMP.0, DUMP.1, Dump::Ping as u32), &())
-                    }
-                    Verdict::Ping | Verdict::Wait => {}
+                    Verdict::Ping => self.ping(&mut state),
+                    Verdict::Wait => {}
                 }
+            }
+            if heartbeat.is_some_and(|interval| beaten_at.elapsed() >= interval) {
+                self.ping(&mut state);
+                beaten_at = Instant::now();
             }
             let timeout_s = liveness.ping_timeout_s();
             if reported_timeout_s.is_some_and(|reported| reported != timeout_s) {
@@ -330,6 +332,13 @@ impl Connection {
                 drop(self.send(&mut state, &Caller::default(), CompoundPurpose::Renewal, Payload::default()));
                 renewed_at = Instant::now();
             }
+        }
+    }
+
+    /// A call that is still waiting to be sent serves the same purpose.
+    fn ping(self: &Arc<Self>, state: &mut State) {
+        if state.outbox.is_empty() {
+            self.notify(state, (DUMP.0, DUMP.1, Dump::Ping as u32), &());
         }
     }
 

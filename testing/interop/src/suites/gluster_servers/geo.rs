@@ -47,6 +47,7 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("geo-access-through-another-gateway", |_| access::lost_gateway()),
     scenario("geo-access-after-a-hand-back-of-the-secondary", |_| access::secondary_handed_back()),
     scenario("geo-failover-and-failback", |_| failover()),
+    scenario("geo-lets-go-of-a-silent-primary", |_| silent_primary()),
     scenario("geo-halts-after-a-failover", |_| last_copies::halts_after_a_failover(Lockstep)),
     scenario("geo-halts-after-a-failover-to-the-original", |_| {
         last_copies::halts_after_a_failover(GlusterFs)
@@ -244,6 +245,22 @@ fn failover() -> anyhow::Result<()> {
         "sleep 2; grep -q 'only here' .lockstep-geo-kept/*-unsent; grep -q 'unsent version' .lockstep-geo-kept/*-3; grep -q new new; rm -r .lockstep-geo-kept; echo again >>new",
     )?;
     without_copying(&sites, || sites.session("create force").and_then(|_| sites.session("start")).map(drop))
+}
+
+/// The bricks free a client's locks when its connection closes, which sshd does not do for a site that is lost.
+fn silent_primary() -> anyhow::Result<()> {
+    const CLIENTS: &str = "gluster volume status s clients | grep -c ':[0-9]\\+  *[0-9]' || true";
+    let sites = Sites::start(&[Lockstep; 2], Lockstep, "replica 2", &[])?;
+    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let count_clients = || anyhow::Ok(pool.run(secondary, CLIENTS)?.trim().parse::<u32>()?);
+    sites.begin()?;
+    sites.await_checkpoint(0, &sites.command())?;
+    let with_session = count_clients()?;
+    (0..secondary).try_for_each(|server| pool.run(server, "pkill -STOP -x ssh || true").map(drop))?;
+    pool.wait_for(secondary, &format!("test $({CLIENTS}) -lt {with_session}"))?;
+    (0..secondary).try_for_each(|server| pool.run(server, "pkill -CONT -x ssh || true").map(drop))?;
+    change(&sites, "echo later >file")?;
+    sites.check_arrival()
 }
 
 /// The link breaks when a new file, and then a change of all its blocks, has mostly arrived.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use gluster_format::volfile::{self, Volume as Translator};
-use gluster_mount::tunnel::connect_brick;
+use gluster_mount::tunnel::{HEARTBEAT_INTERVAL, connect_brick};
 use gluster_rpc::TlsConfig;
 
 use super::protocol::{self, REQUEST_BYTES_MAX, Reply, Request};
@@ -15,6 +15,10 @@ use super::{Relays, calls};
 use crate::glusterd::geo::{BUFFER_BYTES, RELAY_PROTOCOL};
 
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A primary that is silent for this long is given up. sshd keeps the connections of a lost site for hours, and their
+/// locks would block the clients after a failover.
+const SILENCE_MAX: Duration = HEARTBEAT_INTERVAL.saturating_mul(5);
 
 /// The most plaintext that one TLS record holds.
 const TLS_RECORD_BYTES: usize = 16 << 10;
@@ -82,12 +86,14 @@ impl Connection {
         Ok((stream, brick.get("remote-subvolume").unwrap_or_default().to_owned()))
     }
 
-    /// Carries calls and replies until either end closes. The primary's pings find a brick that hangs.
+    /// Carries calls and replies until either end closes or the primary falls silent. The primary's pings find a brick
+    /// that hangs.
     fn carry(&self, brick: tls::Stream, path: &str) -> io::Result<()> {
         let (encryptor, replies) = brick.split()?;
         let socket = replies.socket().try_clone()?;
         socket.set_read_timeout(None)?;
         socket.set_write_timeout(None)?;
+        self.stream.set_read_timeout(Some(SILENCE_MAX))?;
         let mut primary = self.stream.try_clone()?;
         threads::spawn_named("geo-relay", move || {
             let mut replies = BufReader::with_capacity(BUFFER_BYTES, replies);
