@@ -72,7 +72,7 @@ pub fn create(settings: &Settings, outcome: &mut Outcome) {
 }
 
 fn check(timeouts: &Timeouts, is_in_use: bool) -> Result<(), String> {
-    let Timeouts { watchdog_s, msgwait_s, .. } = *timeouts;
+    let Timeouts { watchdog_s, msgwait_s, loop_s, .. } = *timeouts;
     if watchdog_s == 0 {
         return Err("the watchdog timeout (-1) must be at least 1 second".to_owned());
     }
@@ -81,6 +81,13 @@ fn check(timeouts: &Timeouts, is_in_use: bool) -> Result<(), String> {
             "the nodes would take up a watchdog timeout of {watchdog_s} s at once, and count as fenced after a msgwait of \
              {msgwait_s} s, before they are reset; add `-4 {}`",
             watchdog_s.saturating_mul(2)
+        ));
+    }
+    if loop_s > timeouts.pause_s() {
+        return Err(format!(
+            "a node that reads its slot every {loop_s} s could count as fenced while it runs; give `-3 {}` at most, or a \
+             longer msgwait (-4)",
+            timeouts.pause_s()
         ));
     }
     Ok(())
@@ -163,5 +170,18 @@ fn describe(device: &Path, created: &Created, outcome: &mut Outcome) {
                 "sbd: warning: {path}: {node} cannot be fenced without a slot. If that node is off, run `{allocate}`\n"
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_must_read_its_slot_in_time() {
+        let with_loop = |loop_s| Timeouts { watchdog_s: 5, allocate_s: 2, loop_s, msgwait_s: 10 };
+        assert_eq!(check(&with_loop(5), false), Ok(()));
+        assert!(check(&with_loop(40), false).unwrap_err().contains("give `-3 5` at most"));
+        assert_eq!(with_loop(40).pause_s(), 5, "an existing header must not delay the reset");
     }
 }

@@ -24,6 +24,13 @@ pub struct Timeouts {
     pub msgwait_s: u32,
 }
 
+impl Timeouts {
+    /// The pause that a node makes. Whatever a header says, it leaves the watchdog time to act within `msgwait`.
+    pub fn pause_s(&self) -> u32 {
+        self.loop_s.min(self.msgwait_s.saturating_sub(self.watchdog_s).max(1))
+    }
+}
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Header {
     pub minor_version: u8,

@@ -339,8 +339,9 @@ impl Watcher {
         state.health.handle(request, boottime());
         let (mut problems, has_devices) = (self.device_problems(&state), !self.settings.devices.is_empty());
         let timeout = state.resets_after;
-        let Timeouts { msgwait_s, loop_s, .. } = state.timeouts.in_effect();
-        let grace = seconds(loop_s) + self.settings.io_timeout;
+        let in_effect = state.timeouts.in_effect();
+        let msgwait_s = in_effect.msgwait_s;
+        let grace = seconds(in_effect.pause_s()) + self.settings.io_timeout;
         let gap = match timeout {
             None => Some("sbd runs without a watchdog, so a node that hangs is not reset".to_owned()),
             Some(timeout) if has_devices && seconds(msgwait_s) < timeout + grace => Some(format!(

@@ -40,7 +40,7 @@ impl<'a> Reader<'a> {
     }
 
     fn pause(&self) -> Duration {
-        seconds(self.watcher.state().timeouts.in_effect().loop_s).max(PAUSE_MIN)
+        seconds(self.watcher.state().timeouts.in_effect().pause_s()).max(PAUSE_MIN)
     }
 
     /// Records a read that began at `began`, and has missed no message.
