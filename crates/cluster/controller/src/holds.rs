@@ -69,6 +69,8 @@ pub struct Holds {
     unclean: BTreeSet<String>,
     held: BTreeSet<(String, Level)>,
     unaccounted: BTreeSet<String>,
+    /// The levels that wait for a node in maintenance, and the node. It is not fenced.
+    suspended: BTreeMap<(String, Level), String>,
     affects_resources: bool,
 }
 
@@ -145,6 +147,17 @@ impl Situation<'_> {
         };
         running.iter().filter(counts).map(String::as_str).collect()
     }
+
+    /// The detached node that has left a resource running, if only the maintenance of that node makes it unmanaged.
+    fn keeper_of(&self, id: &str) -> Option<&String> {
+        let is_managed = |node: &Attributes| management::is_managed(self.configuration, id, node);
+        let keeps = |(node, state): &(&String, &AbsenceState)| {
+            matches!(state, AbsenceState::Detached(running) if running.contains(id))
+                && is_managed(&Attributes::new())
+                && !is_managed(&self.configuration.node_attributes(node, &Attributes::new(), false))
+        };
+        self.absences.iter().find(keeps).map(|(node, _)| node)
+    }
 }
 
 impl Holds {
@@ -181,6 +194,11 @@ impl Holds {
             holds.unaccounted.extend(is_unaccounted.then(|| id.to_owned()));
             if blocked.contains(id) || is_unaccounted && !is_everywhere {
                 holds.held.insert(key());
+            } else if let Some(node) = situation.keeper_of(id)
+                && !is_everywhere
+                && !accounted.0.contains(&key())
+            {
+                holds.suspended.insert(key(), node.clone());
             }
         }
         holds
@@ -202,11 +220,16 @@ impl Holds {
     }
 
     /// Primitives, and the level that each must not enter.
-    pub fn held(&self) -> &BTreeSet<(String, Level)> {
-        &self.held
+    pub fn held(&self) -> BTreeSet<(String, Level)> {
+        self.held.iter().chain(self.suspended.keys()).cloned().collect()
     }
 
-    /// The primitives whose start or promotion waits.
+    /// The absent nodes in maintenance for which a start or promotion waits.
+    pub fn keepers(&self) -> BTreeSet<&str> {
+        self.suspended.values().map(String::as_str).collect()
+    }
+
+    /// The primitives whose start or promotion waits for a fencing or a lease.
     pub fn resources(&self) -> BTreeSet<String> {
         self.held.iter().map(|(id, _)| id.clone()).collect()
     }

@@ -76,7 +76,7 @@ fn only_what_obeys_the_lease_is_taken_over_from_a_lost_node() {
 #[test]
 fn a_promotion_waits_although_the_start_does_not() {
     let holds = holds(&format!("{DB}\nms dbs db"), AbsenceState::Lost, &Accounted::default(), |_| ());
-    assert_eq!(*holds.held(), [("db".to_owned(), Level::Promoted)].into());
+    assert_eq!(holds.held(), [("db".to_owned(), Level::Promoted)].into());
 }
 
 #[test]
@@ -97,6 +97,19 @@ fn absence_states_and_properties_decide_which_node_is_unclean() {
         let holds = holds(&format!("{DB}\n{property}"), absence.clone(), &Accounted::default(), |_| ());
         let found = (holds.unclean().contains("c"), listed(&holds) == "db");
         assert_eq!(found, (is_unclean, is_unclean), "{property} {absence:?}");
+    }
+}
+
+#[test]
+fn what_a_node_in_maintenance_has_left_running_starts_nowhere_else() {
+    for property in ["", "property stonith-enabled=false"] {
+        let text = format!("{DB}\n{SAN}\nnode c attributes maintenance=true\n{property}");
+        let of = |absence| holds(&text, absence, &Accounted::default(), |_| ());
+        let detached = of(AbsenceState::Detached(["db".to_owned()].into()));
+        assert_eq!(detached.held(), [("db".to_owned(), Level::Started)].into());
+        assert_eq!(detached.keepers(), ["c"].into());
+        assert!(detached.unclean().is_empty() && !detached.affects_resources());
+        assert!(of(AbsenceState::Fenced).held().is_empty());
     }
 }
 

@@ -319,7 +319,7 @@ impl Term<'_> {
         // A member's report ends the wait for the locks, so no timer is needed meanwhile.
         self.is_acting = self.is_acting && self.share_shutdown_locks(&configuration);
         if self.is_acting {
-            self.controller.restrict(has_quorum, evicted, self.verdict.holds().held().clone());
+            self.controller.restrict(has_quorum, evicted, self.verdict.holds().held());
             self.controller.poll(now()).into_iter().for_each(|output| self.carry_out(output));
         }
     }

@@ -175,5 +175,5 @@ impl Term<'_> {
 fn would_gain_without_quorum(configuration: &Configuration, holds: &Holds) -> bool {
     let on_lease = Takeover::new(configuration).on_leased_storage();
     configuration.options.no_quorum_policy == NoQuorumPolicy::Ignore
-        && holds.held().iter().any(|(id, _)| !on_lease.contains(id.as_str()))
+        && holds.resources().iter().any(|id| !on_lease.contains(id.as_str()))
 }

@@ -240,8 +240,12 @@ impl Term<'_> {
     /// The scheduler's reasons, and those that only the coordinator knows.
     fn obstacles(&self, configuration: &Configuration) -> BTreeMap<String, String> {
         let unclean: Vec<&str> = self.verdict.holds().unclean().iter().map(String::as_str).collect();
+        let keepers = Vec::from_iter(self.verdict.holds().keepers()).join(", ");
         let waiting = match (self.membership.has_write_lease || self.awaits_fencing(), &*unclean) {
             (false, _) => "this partition has no quorum".to_owned(),
+            (true, []) if !keepers.is_empty() => {
+                format!("it waits for what was left running on {keepers}, which is in maintenance")
+            }
             (true, []) => "it waits for a lost node's resources to be stopped".to_owned(),
             (true, nodes) => format!("it waits for the fencing of {}", nodes.join(", ")),
         };
