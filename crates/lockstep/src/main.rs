@@ -58,9 +58,6 @@ const EXIT_USAGE: u8 = 2;
 /// rely on.
 const EXIT_BROKEN_PIPE: i32 = 128 + 13;
 
-/// `EX_IOERR` of sysexits(3).
-const EXIT_OUTPUT_FAILED: i32 = 74;
-
 /// Turns the panic of a failed `print!` into an exit: silent for a closed pipe (`… | head`), and with an
 /// error message otherwise, such as for a full disk.
 fn exit_if_output_fails() {
@@ -68,11 +65,7 @@ fn exit_if_output_fails() {
     std::panic::set_hook(Box::new(move |panic| {
         match panic.payload_as_str().and_then(|message| message.strip_prefix("failed printing to stdout: ")) {
             Some(error) if error.starts_with("Broken pipe") => std::process::exit(EXIT_BROKEN_PIPE),
-            Some(error) => {
-                // Stderr may be on the same full disk.
-                let _ = writeln!(std::io::stderr(), "lockstep: cannot write the output: {error}");
-                std::process::exit(EXIT_OUTPUT_FAILED);
-            }
+            Some(error) => cli::exit_for_lost_output(error),
             None => report(panic),
         }
     }));

@@ -59,7 +59,7 @@ fn print_once(line: &CommandLine, options: &Options, args: &[OsString]) -> Resul
     let (text, status) = render(line, options, args);
     match line.file() {
         Some(path) => write(path, &text)?,
-        None => display::print(&text),
+        None => cli::print(text),
     }
     Ok(status)
 }

@@ -13,7 +13,7 @@ use cluster_model::Status;
 use cluster_scheduler::{Transition, explain, observe, schedule, summary};
 use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 
-use crate::display::{self, Item, LoadError, NodeName, Options, Snapshot, Source, UnknownName, View};
+use crate::display::{Item, LoadError, NodeName, Options, Snapshot, Source, UnknownName, View};
 use crate::simulation::{Simulation, Step};
 use crate::tool::{self, Failure, exit};
 use arguments::CommandLine;
@@ -27,7 +27,7 @@ pub fn crm_simulate(args: Vec<OsString>) -> ExitCode {
     let line = tool::parse(&args);
     let mut text = String::new();
     let result = run(&line, &mut text);
-    display::print(&text);
+    cli::print(text);
     result.map_or_else(
         |why| {
             eprintln!("crm_simulate: {why}");

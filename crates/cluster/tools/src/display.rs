@@ -32,12 +32,7 @@ pub use xml::status_xml;
 /// Prints the output of `crm status`.
 pub fn print_status() -> Result<(), LoadError> {
     let snapshot = Snapshot::load_with_history()?;
-    print(&status_text(&snapshot, &Options::full()));
+    cli::print(status_text(&snapshot, &Options::full()));
     snapshot.warn_of_detached(None);
     Ok(())
-}
-
-/// Writes to standard output, whose reader may have closed it.
-pub fn print(text: &str) {
-    let _ = std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes());
 }

@@ -48,7 +48,7 @@ pub fn command_line() -> clap::Command {
 
 pub fn explain(args: Vec<OsString>) -> ExitCode {
     let line = cli::parse(args, 2);
-    crate::exit_status("lockstep cluster explain", explanation(&line).map(|text| display::print(&text)))
+    crate::exit_status("lockstep cluster explain", explanation(&line).map(|text| cli::print(text)))
 }
 
 fn explanation(line: &CommandLine) -> Result<String, Error> {

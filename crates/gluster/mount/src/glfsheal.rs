@@ -5,7 +5,7 @@ mod resolve;
 
 use std::error::Error;
 use std::ffi::OsString;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
@@ -136,9 +136,8 @@ impl Failure {
     }
 }
 
-/// Prints a line and ignores write errors, so that a closed pipe cannot interrupt a heal.
 fn print_line(line: impl AsRef<[u8]>) {
-    let _ = io::stdout().write_all(&[line.as_ref(), b"\n"].concat());
+    cli::print([line.as_ref(), b"\n"].concat());
 }
 
 /// The strerror(3) text of an error, without Rust's `(os error N)` suffix.

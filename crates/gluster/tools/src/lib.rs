@@ -95,8 +95,7 @@ fn print_result(outcome: Result<String, Failure>) -> u8 {
             return 1;
         }
     };
-    // A closed pipe is not an error of the command.
-    let _ = std::io::stdout().write_all(output.as_bytes());
+    cli::print(output);
     status
 }
 

@@ -6,7 +6,7 @@ use cluster_agents::{CLASSES, Mistake, installed, is_installed, providers};
 use cluster_model::{Agent, Attributes};
 
 use super::arguments::Agents;
-use crate::{CommandResult, display};
+use crate::CommandResult;
 
 pub fn run(command: &Agents) -> CommandResult {
     let lines: Vec<String> = match command {
@@ -24,7 +24,7 @@ pub fn run(command: &Agents) -> CommandResult {
         }
         Agents::Info { agent } => info(&named(agent)?)?,
     };
-    lines.iter().for_each(|line| display::print(&format!("{line}\n")));
+    lines.iter().for_each(|line| cli::print(format!("{line}\n")));
     Ok(())
 }
 

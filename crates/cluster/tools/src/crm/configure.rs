@@ -14,13 +14,13 @@ use tempfile::NamedTempFile;
 use super::arguments::{Configure, Method};
 use super::edit::Edit;
 use super::shell::Shell;
-use crate::display::{self, Snapshot};
+use crate::display::Snapshot;
 use crate::{CommandResult, manager};
 
 pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
     let edit: Edit = match command {
         Configure::Show(selection) => {
-            return render(&shell.preview()?, &selection.words).map(|text| display::print(&text));
+            return render(&shell.preview()?, &selection.words).map(|text| cli::print(text));
         }
         Configure::Save { words } => return save(&shell.preview()?, words),
         Configure::Verify => return verify(shell),

@@ -8,7 +8,7 @@ use cluster_manager_api::{Adjustment, Request};
 use super::arguments::{Access, Attribute, Node, Options};
 use super::stopping::Stop;
 use super::{adjust, delegate};
-use crate::display::{self, Snapshot};
+use crate::display::Snapshot;
 use crate::{CommandResult, crm_attribute, crm_resource, manager, stonith_admin};
 
 pub fn run(command: &Node, options: Options) -> CommandResult {
@@ -19,7 +19,7 @@ pub fn run(command: &Node, options: Options) -> CommandResult {
         }
         Node::Online(nodes) => online(&or_local(&nodes.names)?),
         Node::Maintenance(nodes) => set_maintenance(&or_local(&nodes.names)?, "true"),
-        Node::Ready(nodes) => set_maintenance(&or_local(&nodes.names)?, "off"),
+        Node::Ready(nodes) => ready(&or_local(&nodes.names)?),
         Node::Attribute(attribute) => access(attribute, "--type=nodes"),
         Node::StatusAttr(attribute) => access(attribute, "--type=status"),
         Node::Utilization(attribute) => access(attribute, "--utilization"),
@@ -89,22 +89,32 @@ fn standby(words: &[String]) -> CommandResult<Vec<String>> {
     if let Some(absent) = names.iter().find(|name| names.len() > 1 && !is_online(name)) {
         return Err(format!("`{absent}` is not a cluster member; nothing has changed").into());
     }
-    names.iter().try_for_each(|node| transient_standby(node, "--update=on")).map(|()| names)
+    names.iter().try_for_each(|node| change_transient(node, "standby", "--update=on")).map(|()| names)
 }
 
 fn online(names: &[String]) -> CommandResult {
     adjust(names.iter().map(|node| Adjustment::Standby(node.clone(), false)))?;
+    clear_transient(names, "standby")
+}
+
+fn ready(names: &[String]) -> CommandResult {
+    set_maintenance(names, "off")?;
+    clear_transient(names, "maintenance")
+}
+
+/// A transient attribute outranks the permanent one.
+fn clear_transient(names: &[String], attribute: &str) -> CommandResult {
     let snapshot = Snapshot::load()?;
     let nodes = snapshot.status().nodes.iter();
     let mut transient =
-        nodes.filter(|own| names.contains(&own.name) && own.attributes.contains_key("standby"));
-    transient.try_for_each(|node| transient_standby(&node.name, "--delete"))
+        nodes.filter(|own| names.contains(&own.name) && own.attributes.contains_key(attribute));
+    transient.try_for_each(|node| change_transient(&node.name, attribute, "--delete"))
 }
 
-fn transient_standby(node: &str, action: &str) -> CommandResult {
+fn change_transient(node: &str, attribute: &str, action: &str) -> CommandResult {
     delegate(
         crm_attribute,
-        ["--quiet", "--type=status", "--name=standby", action, "--node", node].map(str::to_owned),
+        ["--quiet", "--type=status", "--name", attribute, action, "--node", node].map(str::to_owned),
     )
 }
 
@@ -172,7 +182,7 @@ fn show(only: Option<&str>) -> CommandResult {
             Some(node) if node.is_standby => "standby",
             _ => "online",
         };
-        display::print(&format!("{name}: {state}\n"));
+        cli::print(format!("{name}: {state}\n"));
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use super::arguments::{Access, Attribute, Options, Relocation, Resource, Scope};
 use super::starting::Goal;
 use super::stopping::Stop;
 use super::{adjust, delegate, spelling};
-use crate::display::{self, Snapshot};
+use crate::display::Snapshot;
 use crate::{CommandResult, crm_failcount, crm_resource, manager};
 
 pub fn run(command: &Resource, options: Options) -> CommandResult {
@@ -260,9 +260,9 @@ fn print_locations(snapshot: &Snapshot, ids: &[String]) -> CommandResult {
     for id in untagged(snapshot.cib(), ids)? {
         let nodes = nodes_of(snapshot, &id)?;
         if nodes.is_empty() {
-            display::print(&format!("resource {id} is NOT running\n"));
+            cli::print(format!("resource {id} is NOT running\n"));
         }
-        nodes.iter().for_each(|node| display::print(&format!("resource {id} is running on: {node}\n")));
+        nodes.iter().for_each(|node| cli::print(format!("resource {id} is running on: {node}\n")));
         snapshot.warn_of_detached(Some(&id));
     }
     Ok(())

@@ -98,7 +98,7 @@ impl Session {
                 .map_err(|why| line.error(why, "in this command").render(&sources, false))?
             {
                 Step::Statement(statement) => statements.push(statement),
-                Step::Help(text) => crate::display::print(&text),
+                Step::Help(text) => cli::print(text),
                 Step::Exit if !self.is_configuration => {
                     self.has_ended = true;
                     break;

@@ -23,6 +23,7 @@ pub struct Printer {
     is_canceled: Arc<AtomicBool>,
     has_bar: bool,
     is_bar_visible: Cell<bool>,
+    has_lost_output: Cell<bool>,
     drawn: Cell<Instant>,
     step: Cell<&'static str>,
 }
@@ -34,6 +35,7 @@ impl Printer {
             is_canceled: Arc::default(),
             has_bar: verbosity >= 0 && io::stderr().is_terminal(),
             is_bar_visible: Cell::new(false),
+            has_lost_output: Cell::new(false),
             drawn: Cell::new(Instant::now()),
             step: Cell::new(""),
         }
@@ -50,11 +52,16 @@ impl Printer {
         if self.is_canceled.load(Relaxed) { Err(Error::Canceled) } else { Ok(()) }
     }
 
-    /// A closed pipe must not end a repair.
+    /// A closed pipe or a full disk must not end a repair.
     fn print(&self, verbosity_min: i16, text: impl Display) {
         if self.verbosity >= verbosity_min {
             self.end_progress();
-            let _ = writeln!(io::stdout(), "{text}");
+            if let Err(why) = writeln!(io::stdout(), "{text}")
+                && why.kind() != io::ErrorKind::BrokenPipe
+                && !self.has_lost_output.replace(true)
+            {
+                let _ = writeln!(io::stderr(), "fsck.gfs2: cannot write the output: {why}");
+            }
         }
     }
 
