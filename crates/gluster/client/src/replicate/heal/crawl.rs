@@ -21,7 +21,7 @@ impl Crawler<'_> {
     async fn index_crawl(self, member: usize) -> Result<()> {
         self.index_blaming_root(member).await;
         for gfid in self.set.brick(member).damaged_files().await {
-            self.tally(self.healer.heal(gfid, ALL_KINDS).await);
+            self.tally(self.heal_listed(member, gfid).await);
         }
         // Directories first: a new file can be healed only once the sink has its name.
         for index_key in [ENTRY_CHANGES_INDEX, PENDING_INDEX, DIRTY_INDEX] {
@@ -44,17 +44,23 @@ impl Crawler<'_> {
         }
     }
 
-    async fn heal_indexed(self, member: usize, index: Gfid, name: Vec<u8>, is_directory: bool) {
-        let Ok(gfid) = Uuid::try_parse_ascii(&name).map(Uuid::into_bytes) else { return };
-        let mut outcome = self.healer.heal(gfid, ALL_KINDS).await;
+    /// Heals an inode that a brick lists, and before that its name, if another brick lacks the inode.
+    async fn heal_listed(self, member: usize, gfid: Gfid) -> Result<HealOutcome> {
+        let outcome = self.healer.heal(gfid, ALL_KINDS).await;
         // Normally the parent directory is marked too and healed in this crawl, but not if the client died
-        // while creating the inode.
+        // while creating the inode, or a power cut has undone that.
         if outcome == Ok(HealOutcome::NameMissing)
             && self.crawl_progress().healed == 0
             && Box::pin(self.set.names().heal_path(member, gfid)).await.is_ok()
         {
-            outcome = self.healer.heal(gfid, ALL_KINDS).await;
+            return self.healer.heal(gfid, ALL_KINDS).await;
         }
+        outcome
+    }
+
+    async fn heal_indexed(self, member: usize, index: Gfid, name: Vec<u8>, is_directory: bool) {
+        let Ok(gfid) = Uuid::try_parse_ascii(&name).map(Uuid::into_bytes) else { return };
+        let outcome = self.heal_listed(member, gfid).await;
         match outcome {
             Err(Errno::NOENT | Errno::STALE) => {
                 self.set.brick(member).remove_internal_entry(index, &name, is_directory).await
