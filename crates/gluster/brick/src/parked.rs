@@ -1,9 +1,10 @@
 //! Keeps a link in `.glusterfs/unlink` to each file that is unlinked while open, as upstream does. An administrator
 //! finds there what still takes space.
 //!
-//! Only a DHT link file can get a name again. It is the source of a finished migration, which a client with an idle
-//! descriptor has not noticed. If the file later migrates back, it must reuse the same inode, or that client would
-//! write to a deleted one (`posix_create_link_if_gfid_exists`).
+//! Self-heal may give such a file a name that other replicas have. Otherwise only a DHT link file can get a name again.
+//! It is the source of a finished migration, which a client with an idle descriptor has not noticed. If the file later
+//! migrates back, it must reuse the same inode, or that client would write to a deleted one
+//! (`posix_create_link_if_gfid_exists`).
 
 use std::sync::Arc;
 

@@ -40,6 +40,10 @@ pub const UNLINKED_LOOKUP: &str = "unlinked-lookup";
 /// `GLUSTERFS_OPEN_FD_COUNT`: the xdata key that asks how often a file is open on a brick.
 pub const OPEN_COUNT: &str = "glusterfs.open-fd-count";
 
+/// The xdata key with which self-heal links a file that other replicas have under that name. Lockstep's brick then
+/// accepts a file that has lost all its names there and is still open.
+pub const RESTORES_NAME: &str = "lockstep.restores-name";
+
 /// The directory in a brick's root that holds GlusterFS's internal files.
 pub const INTERNAL_DIR: &str = ".glusterfs";
 

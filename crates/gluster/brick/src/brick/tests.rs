@@ -256,6 +256,22 @@ fn a_deleted_file_is_listed_while_it_is_open_and_cannot_get_a_name() {
 }
 
 #[test]
+fn self_heal_names_an_open_file_that_has_lost_its_only_name_here() {
+    let Some(served) = TestBrick::new("self_heal_names_an_open_file", Policy::default()) else { return };
+    let file = served.create("first");
+    let unlink = Unlink { parent: ROOT, name: b"first"[..].into(), ..Unlink::default() };
+    assert_eq!((served.call(&Request::Unlink(unlink)), served.write(file, b"data")), (Ok(0), Ok(4)));
+
+    let xdata = Dict::from_iter([(gluster_format::brick::RESTORES_NAME.as_bytes().to_vec(), Value::Int(1))]);
+    let link = Link { gfid: file.gfid, new_parent: ROOT, new_name: b"second"[..].into(), xdata };
+    assert_eq!((served.call(&Request::Link(link)), served.release(file)), (Ok(0), Ok(0)));
+    for path in ["second", &gluster_format::brick::handle(&file.gfid)] {
+        assert_eq!(std::fs::read(served.path_of(path)).unwrap(), b"data");
+    }
+    assert_eq!(std::fs::read_dir(served.path_of(".glusterfs/unlink")).unwrap().count(), 0);
+}
+
+#[test]
 fn options_that_forbid_leases_recall_them() {
     let Some(served) = TestBrick::new("options_that_forbid_leases_recall_them", Policy::default()) else {
         return;

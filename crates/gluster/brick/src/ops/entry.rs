@@ -64,7 +64,10 @@ impl EntryOps {
         let directory = self.store.parent(&request.new_parent, &request.new_name)?;
         let parent_pre = self.store.attributes(&directory.object(), directory.gfid)?;
         let object = self.store.inode(&request.gfid)?;
-        self.store.refuse_deleted(&object, &request.gfid)?;
+        let is_deleted = self.store.is_deleted(&object, &request.gfid)?;
+        if is_deleted && !request.xdata.contains(brick::RESTORES_NAME) {
+            return Err(Errno::NOENT.into());
+        }
         let names_max = self.policy.get().max_hardlinks;
         // One of the links is the handle.
         if names_max != 0 && link_count(&object.stat()?) > names_max {
@@ -92,6 +95,9 @@ impl EntryOps {
             let _ = object.remove_xattr(&key);
         }
         linked?;
+        if is_deleted {
+            self.store.restore_handle(&request.gfid, &file)?;
+        }
         let attributes = self.caches.touch(call, &object, request.gfid, TimeScope::Inode)?;
         let parent_post = self.caches.touch(call, &directory.object(), directory.gfid, TimeScope::Parent)?;
         self.caches.invalidate_others(

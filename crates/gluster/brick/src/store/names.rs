@@ -8,7 +8,7 @@ use rustix::io::{Errno, Result};
 use super::Store;
 use crate::handle::{Directory, LINKS_OF_ONE_NAME, link_count};
 use crate::migration::is_link_file;
-use crate::object::Object;
+use crate::object::{Object, Pinned};
 use crate::parked::ParkedLink;
 
 impl Store {
@@ -27,18 +27,25 @@ impl Store {
     /// Creates a hard link to an inode. An unlinked inode that was kept alive in `.glusterfs/unlink` also
     /// gets its gfid handle back.
     pub fn relink(&self, object: &Object, gfid: &Gfid, directory: &Directory, name: &[u8]) -> Result<()> {
-        self.refuse_deleted(object, gfid)?;
+        // Like link(2), because the parked link would otherwise bring a deleted file back.
+        if self.is_deleted(object, gfid)? {
+            return Err(Errno::NOENT);
+        }
         let file = object.pin()?;
         file.link(&directory.fd, name)?;
-        self.open_inodes.unpark(gfid);
-        self.tree.add_file(gfid, &file)
+        self.restore_handle(gfid, &file)
     }
 
-    /// Fails with ENOENT, like link(2), for a deleted file, which its parked link would otherwise bring back.
-    pub fn refuse_deleted(&self, object: &Object, gfid: &Gfid) -> Result<()> {
+    /// Must follow a new name for an inode that was kept alive in `.glusterfs/unlink`.
+    pub fn restore_handle(&self, gfid: &Gfid, file: &Pinned) -> Result<()> {
+        self.open_inodes.unpark(gfid);
+        self.tree.add_file(gfid, file)
+    }
+
+    /// Whether the file has lost its last name, and is still open.
+    pub fn is_deleted(&self, object: &Object, gfid: &Gfid) -> Result<bool> {
         // Self-heal may have created another inode with the gfid.
-        let is_deleted = self.open_inodes.is_deleted(gfid) && link_count(&object.stat()?) < LINKS_OF_ONE_NAME;
-        if is_deleted { Err(Errno::NOENT) } else { Ok(()) }
+        Ok(self.open_inodes.is_deleted(gfid) && link_count(&object.stat()?) < LINKS_OF_ONE_NAME)
     }
 
     /// Removes a DHT link file (`---------T`) that occupies the name, if the request has `force-replace`.

@@ -3,6 +3,7 @@
 
 use futures_util::lock::{Mutex, MutexGuard};
 use gluster_format::Gfid;
+use gluster_format::brick::RESTORES_NAME;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
     Link, MkDir, MkNod, ReadLink, Rename, Reply, Request, RmDir, SymLink, Target, Unlink,
@@ -202,7 +203,8 @@ impl NameHeal<'_> {
             // Use LINK: if the inode has lost its other names meanwhile, MKNOD would create an empty,
             // unblamed file.
             _ if is_known && !is_link(attributes) => {
-                Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), ..Link::default() })
+                let xdata = Dict::from_iter([(RESTORES_NAME.as_bytes().to_vec(), Value::Int(1))]);
+                Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), xdata })
             }
             SYMBOLIC_LINK => {
                 let request = ReadLink { gfid, size: 4096, ..ReadLink::default() };
