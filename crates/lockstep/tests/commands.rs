@@ -117,9 +117,13 @@ fn zsh_completes() {
 
 #[test]
 fn a_full_disk_under_the_output_is_an_error_and_no_panic() {
-    for args in
-        [&["status", "--json"][..], &["metrics"], &["lint", "--list"], &["crm", "help"], &["gluster", "help"]]
-    {
+    for args in [
+        &["status", "--json"][..],
+        &["metrics"],
+        &["lint", "--list"],
+        &["crm", "ra", "classes"],
+        &["gluster", "help"],
+    ] {
         let full = fs::File::options().write(true).open("/dev/full").unwrap();
         let ended = Command::new(LOCKSTEP).args(args).stdout(full).output().unwrap();
         let errors = String::from_utf8_lossy(&ended.stderr);

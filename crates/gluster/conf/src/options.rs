@@ -247,6 +247,9 @@ pub fn is_global(key: &str) -> bool {
     GLOBAL_OPTIONS.iter().any(|(own, _)| *own == key)
 }
 
+/// Without this option, a sharded file ends after its first shard. With it, other files stay readable.
+pub const SHARD: &str = "features.shard";
+
 /// A pool-wide key that can be read but not set.
 pub const MAX_OP_VERSION: &str = "cluster.max-op-version";
 

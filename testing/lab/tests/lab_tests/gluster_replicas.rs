@@ -683,6 +683,59 @@ fn files_from_before_the_volume_leave_their_brick() {
 }
 
 #[test]
+fn empty_bricks_do_not_outvote_the_last_fragments() {
+    if !can_run("empty_bricks_do_not_outvote_the_last_fragments") {
+        return;
+    }
+    let lab = servers("outvoted", &["a"]);
+    gluster(&lab, "a", "volume create v disperse 3 a:/bricks/1 a:/bricks/2 a:/bricks/3 force");
+    gluster(&lab, "a", "volume start v");
+    write_files(&lab, "precious");
+    gluster(&lab, "a", "volume stop v");
+    lab.inside("a", "cd /bricks && mv 1 old1 && mv 2 old2 && mkdir 1 2");
+    refuses(&lab, "volume start v force", "Self-heal would delete those on a:/bricks/3");
+
+    lab.inside("a", "cd /bricks && rmdir 2 && mv old2 2");
+    gluster(&lab, "a", "volume start v force");
+    lab.wait_until(TIMEOUT, "a", "mount -t glusterfs a:/v /v");
+    assert_eq!(lab.inside("a", "cat /v/f && umount /v"), "precious\n");
+}
+
+#[test]
+fn sharded_files_keep_their_option() {
+    if !can_run("sharded_files_keep_their_option") {
+        return;
+    }
+    let lab = servers("sharded", &["a"]);
+    gluster(&lab, "a", "volume create v a:/bricks/1");
+    gluster(&lab, "a", "volume set v features.shard on features.shard-block-size 4MB");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && head -c 5M /dev/zero > /v/large && umount /v");
+    for words in ["volume set v features.shard off", "volume reset v features.shard", "volume reset v"] {
+        refuses(&lab, words, "has blocks of sharded files");
+    }
+
+    for words in ["volume stop v", "volume delete v", "volume create v a:/bricks/1 force", "volume start v"] {
+        gluster(&lab, "a", words);
+    }
+    let size = lab.inside("a", "mount -t glusterfs a:/v /v && stat -c %s /v/large && rm /v/large");
+    assert_eq!(size, format!("{}\n", 5 << 20));
+    lab.wait_until(TIMEOUT, "a", &format!("{GLUSTER} volume set v features.shard off"));
+}
+
+#[test]
+fn a_link_does_not_give_a_directory_to_two_bricks() {
+    if !can_run("a_link_does_not_give_a_directory_to_two_bricks") {
+        return;
+    }
+    let lab = servers("linked", &["a"]);
+    lab.inside("a", "ln -s /bricks /alias");
+    refuses(&lab, "volume create v replica 2 a:/bricks/1 a:/alias/1 force", "are the same directory");
+    gluster(&lab, "a", "volume create v a:/alias/1 force");
+    refuses(&lab, "volume create w a:/bricks/1/inner force", "one lies in the other");
+}
+
+#[test]
 fn overlapping_direct_writes_leave_the_replicas_equal() {
     if !can_run("overlapping_direct_writes_leave_the_replicas_equal") {
         return;

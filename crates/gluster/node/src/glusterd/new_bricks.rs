@@ -14,7 +14,7 @@ use rustix::fs::XattrFlags;
 
 use super::local_server::LocalServer;
 use super::processes::Processes;
-use super::replicas::{Inspector, Replica, blames, changelog_key, is_blank};
+use super::replicas::{Inspector, Replica, blames, changelog_key, check_not_outvoted, is_blank};
 
 /// A `trusted.afr.dirty` value with the entry counter set.
 const DIRTY: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
@@ -81,12 +81,15 @@ impl HealMarker {
         Ok(())
     }
 
-    /// Reads the heal state of the other bricks in a brick's replica set.
-    fn siblings<'a>(&self, volume: &'a Volume, brick: &Brick) -> Vec<Replica<'a>> {
+    /// Reads the heal state of all bricks in a brick's set.
+    fn set_of<'a>(&self, volume: &'a Volume, brick: &Brick) -> Vec<Replica<'a>> {
         let sets = volume.sets().filter(|set| set.contains(brick));
-        sets.flat_map(|set| self.inspector.inspect(volume, set))
-            .filter(|other| other.brick != brick)
-            .collect()
+        sets.flat_map(|set| self.inspector.inspect(volume, set)).collect()
+    }
+
+    /// Like [`Self::set_of`], without the brick itself.
+    fn siblings<'a>(&self, volume: &'a Volume, brick: &Brick) -> Vec<Replica<'a>> {
+        self.set_of(volume, brick).into_iter().filter(|other| other.brick != brick).collect()
     }
 
     /// Whether the brick is blank, and another of its set is known to have files.
@@ -110,7 +113,9 @@ impl HealMarker {
         {
             return Ok(());
         }
-        let siblings = self.siblings(volume, brick);
+        let mut siblings = self.set_of(volume, brick);
+        check_not_outvoted(volume, &siblings)?;
+        siblings.retain(|other| other.brick != brick);
         if siblings.iter().all(Replica::is_empty) {
             return Ok(());
         }

@@ -1,6 +1,7 @@
 //! `volume set` and `volume reset`. An unsupported setting cannot be added, and a stored one can always be
 //! removed.
 
+mod sharding;
 mod trash;
 
 use std::path::Path;
@@ -17,6 +18,7 @@ use support::Support;
 use super::consensus::{Consensus, RaftStorage};
 use super::local_server::LocalServer;
 use super::proposer::Proposer;
+use super::replicas::Inspector;
 use super::servers::Servers;
 use super::store_writer::StoreWriter;
 use super::{holding, raft_log_path, store_files};
@@ -51,6 +53,7 @@ pub struct OptionChanges {
     store: Arc<StoreWriter>,
     servers: Arc<Servers>,
     proposer: Arc<Proposer>,
+    inspector: Arc<Inspector>,
 }
 
 impl OptionChanges {
@@ -60,8 +63,9 @@ impl OptionChanges {
         store: Arc<StoreWriter>,
         servers: Arc<Servers>,
         proposer: Arc<Proposer>,
+        inspector: Arc<Inspector>,
     ) -> Self {
-        Self { local, consensus, store, servers, proposer }
+        Self { local, consensus, store, servers, proposer, inspector }
     }
 
     /// `volume set`: applies all of the options or none.
@@ -138,6 +142,9 @@ impl OptionChanges {
             keys.iter().find(|key| op_version_of(key).is_none_or(|of| of > OP_VERSION_10))
         {
             self.proposer.require_current_release(pool, &format!("{key} can be changed"))?;
+        }
+        if let (Ok(volume), Ok(changed)) = (pool.volume(name), changed.volume(name)) {
+            self.check_sharding(volume, changed)?;
         }
         // As in GlusterFS, setting an option raises the op-version to the one that introduced it.
         let needed = keys.iter().filter_map(|key| op_version_of(key)).max();

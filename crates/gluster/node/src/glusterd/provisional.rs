@@ -7,6 +7,7 @@
 //! [`COMMIT_WITHIN`].
 
 mod directories;
+mod overlap;
 
 use std::io;
 use std::sync::Arc;
@@ -68,6 +69,15 @@ impl Provisional {
         }
         expected_mounts::require_disk(&*self.local.host, host, path)?;
         let pool = self.local.pool();
+        let prepared = self.directories.paths();
+        let bricks =
+            pool.volumes.iter().flat_map(|volume| self.local.bricks(volume)).map(|brick| &brick.path);
+        if let Some(other) = overlap::find(path, bricks.chain(&prepared).map(String::as_str)) {
+            return Refusal::new(format!(
+                "{host}:{path} and the brick {other} are the same directory, or one lies in the other, through a link or \
+                 a mount. Name another directory"
+            ));
+        }
         let volume = pool.volumes.iter().find(|volume| volume.id == volume_id);
         if let Some(brick) = volume.and_then(|volume| self.local.brick(volume, path).ok()) {
             snapshots::provide_place(brick).map_err(|error| Refusal(format!("{error:#}")))?;

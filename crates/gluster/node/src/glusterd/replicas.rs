@@ -30,6 +30,7 @@ pub use names::{Finding, NamePage, Position, RelativePath};
 pub use reading::{local_dirty_inodes, local_findings, local_fragments, local_names};
 pub use safety::Replica;
 use safety::{Hazard, check_growth, check_removal};
+pub use vacancies::check_not_outvoted;
 
 /// How long a command that changes a replica set waits for a heal in progress to finish.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use gluster_api::{Brick, BrickSpec, Geometry, ProcessRole, Refusal, VolumeState, outcome};
+use gluster_conf::options::SHARD;
 use gluster_engine::pool::{Change, NewBrick, NewVolume, Pool};
 
 use super::admission::Purpose;
@@ -67,12 +68,16 @@ impl VolumeAdmin {
         let found = self.safety.check_new_bricks(&name, id, &bricks, Purpose::Founding)?;
         // Preparing replaces the directories' volume ids, so they are judged first. Its refusals take precedence,
         // because they have GlusterFS's wording.
+        let has_shards = found.iter().flatten().any(|directory| directory.has_shards);
         let numbers = self.safety.check_founding(&new, found, loss);
         let checks = Checks::begin(None);
         brick_directories::with_prepared(&self.servers, &bricks, id, force, Phase::Staging, || {
             let change = Change::Create(Box::new(NewVolume { brick_numbers: numbers?, ..new }));
             self.proposer.commit_checked(change, checks)
         })?;
+        if has_shards {
+            self.proposer.set_afterwards(&name, SHARD, "on")?;
+        }
         if !self.local.settings.prefers_ipv6 {
             return Ok(());
         }
@@ -91,6 +96,7 @@ impl VolumeAdmin {
             let is_down = |brick: &Brick| {
                 processes.iter().any(|it| it.pid.is_none() && it.role == ProcessRole::Brick(brick.into()))
             };
+            self.safety.check_fragments_stay(volume, is_down)?;
             empty.extend(
                 self.safety.find_empty_starts(volume, is_down, loss)?.into_iter().map(NewBrick::from),
             );

@@ -3,7 +3,7 @@
 use gluster_api::Volume;
 use gluster_api::quota::{DEEM_STATFS, INODE_QUOTA, QUOTA};
 use gluster_api::snapshot::{HARD_LIMIT, Limits, Snapshot};
-use gluster_conf::options;
+use gluster_conf::options::{self, SHARD};
 
 use crate::pool::Pool;
 use crate::store;
@@ -19,9 +19,6 @@ const OF_CONTENTS: [&str; 8] = [
     "cluster.granular-entry-heal",
     "features.ctime",
 ];
-
-/// Without this option, a sharded file ends after its first shard. With it, other files stay readable.
-const SHARD: &str = "features.shard";
 
 /// The options whose values suit only a certain number of bricks.
 const OF_SHAPE: [&str; 6] = [

@@ -86,10 +86,15 @@ impl PreparedDirectories {
     }
 
     /// Lists the slots, and drops those that are empty and unused.
-    fn all_slots(&self) -> Vec<Slot> {
+    fn all_slots(&self) -> BTreeMap<String, Slot> {
         let mut slots = self.slots.lock();
         slots.retain(|_, slot| Arc::get_mut(slot).is_none_or(|unused| unused.get_mut().is_some()));
-        slots.values().cloned().collect()
+        slots.clone()
+    }
+
+    /// The directories that are prepared, or being prepared.
+    pub fn paths(&self) -> Vec<String> {
+        self.all_slots().into_keys().collect()
     }
 
     fn file_of(&self, prepared: &Prepared) -> PathBuf {
@@ -166,7 +171,7 @@ impl PreparedDirectories {
     /// Gives each directory that `is_brick_of` a volume that claims it the id of that volume for good. Undoes the
     /// others if they have expired before `decided_until`. A directory that is being changed is left for later.
     pub fn resolve(&self, is_brick_of: impl Fn(&str, Uuid) -> bool, decided_until: Option<Instant>) {
-        for slot in self.all_slots() {
+        for slot in self.all_slots().values() {
             let Some(mut record) = slot.try_lock() else { continue };
             let Some(prepared) = &*record else { continue };
             match prepared.claims.iter().find(|claim| is_brick_of(&prepared.path, **claim)) {
@@ -181,7 +186,7 @@ impl PreparedDirectories {
     pub fn has_expired(&self, now: Instant) -> bool {
         let has_expired =
             |record: &Option<Prepared>| record.as_ref().is_some_and(|prepared| prepared.expires < now);
-        self.all_slots().iter().any(|slot| slot.try_lock().is_some_and(|record| has_expired(&record)))
+        self.all_slots().values().any(|slot| slot.try_lock().is_some_and(|record| has_expired(&record)))
     }
 }
 

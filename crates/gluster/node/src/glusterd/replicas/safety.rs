@@ -88,8 +88,10 @@ impl Replica<'_> {
     /// Why the brick cannot be the only copy, although it is up to date.
     fn damage(&self) -> Option<Hazard> {
         let files = self.inspection().filter(|own| own.damaged.count > 0)?.damaged.describe();
-        let reason =
-            format!("{} has damage in {files}, which is repaired only with bitrot detection on", self.brick);
+        let reason = format!(
+            "{} has damage in {files}, which is repaired only with bitrot detection and self-heal on",
+            self.brick
+        );
         Some(Hazard { reason, may_heal: true })
     }
 
@@ -241,7 +243,9 @@ mod tests {
             Inspection { damaged: PendingHeals { count: 1, examples: vec!["/f".into()] }, ..up(&[]) };
         assert_eq!(
             first_leaves(&[Some(up(&[])), Some(rotten)], false).as_deref(),
-            Some("b:/b has damage in 1 file (/f), which is repaired only with bitrot detection on")
+            Some(
+                "b:/b has damage in 1 file (/f), which is repaired only with bitrot detection and self-heal on"
+            )
         );
         let wiped = Inspection { has_entries: false, ..up(&[]) };
         assert_eq!(

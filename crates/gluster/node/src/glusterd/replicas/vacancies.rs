@@ -25,7 +25,42 @@ const fn describe(vacancy: Vacancy) -> &'static str {
     }
 }
 
+/// Refuses to start an empty brick of a dispersed volume if too few bricks of its `set` have fragments. Self-heal would
+/// take those for the remains of deleted files.
+pub fn check_not_outvoted(volume: &Volume, set: &[Replica<'_>]) -> Result<(), Refusal> {
+    let Some(needed) = volume.geometry.data_bricks() else { return Ok(()) };
+    let names = |has_entries: bool| -> Vec<String> {
+        let own = set.iter().filter(|one| one.inspection().is_some_and(|it| it.has_entries == has_entries));
+        own.map(|one| one.brick.to_string()).collect()
+    };
+    let (filled, empty) = (names(true), names(false));
+    if filled.is_empty() || set.len() - empty.len() >= needed {
+        return Ok(());
+    }
+    Refusal::new(format!(
+        "{} are empty, and a file needs fragments on {needed} bricks. Self-heal would delete those on {}. Mount the former \
+         disks, and try again. If they are lost for good, so are the files: move the remaining directories aside too",
+        empty.join(", "),
+        filled.join(", ")
+    ))
+}
+
 impl ReplicaSafety {
+    /// Refuses `volume start … force` if it would start an empty brick that [outvotes](check_not_outvoted) others.
+    pub fn check_fragments_stay(
+        &self,
+        volume: &Volume,
+        is_down: impl Fn(&Brick) -> bool,
+    ) -> Result<(), Refusal> {
+        for set in volume.sets().filter(|set| volume.is_dispersed() && set.iter().any(&is_down)) {
+            let set = self.inspector.inspect(volume, set);
+            if set.iter().any(|one| vacancy(one) == Some(Vacancy::EmptyDirectory)) {
+                check_not_outvoted(volume, &set)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Refuses to reset a brick without replicas onto a disk that lacks it, unless the loss is accepted. Returns a warning
     /// in that case. A geo-replication secondary is no exception: it cannot know that its primary still has the files.
     pub fn check_has_files(
