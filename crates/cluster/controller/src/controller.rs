@@ -7,6 +7,7 @@
 mod gate;
 mod member;
 mod progress;
+mod removed;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use gate::{Components, Gate};
 pub use member::MemberReport;
 use member::{Issued, Member, News};
 use progress::Progress;
+use removed::Removed;
 
 /// The pause before an action is tried again whose failure has changed nothing.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -60,6 +62,7 @@ pub struct Controller {
     coordinator: String,
     configuration: Arc<Configuration>,
     components: Components,
+    removed: Removed,
     members: BTreeMap<String, Member>,
     /// Members that the scheduler must take for offline.
     excluded: BTreeSet<String>,
@@ -100,6 +103,7 @@ impl Controller {
             coordinator: coordinator.to_owned(),
             configuration: Arc::default(),
             components: Components::default(),
+            removed: Removed::default(),
             members: members.into_iter().map(|name| (name, Member::default())).collect(),
             excluded: BTreeSet::new(),
             has_quorum: true,
@@ -124,6 +128,10 @@ impl Controller {
     }
 
     pub fn configure(&mut self, configuration: Arc<Configuration>) {
+        let reports = self.members.values().filter_map(Member::latest);
+        let reported: BTreeSet<&str> =
+            reports.flat_map(|own| own.report.keys()).map(|id| primitive_id(id)).collect();
+        self.removed.update(&self.configuration, &configuration, |id| reported.contains(id));
         self.components = Components::new(components(&configuration));
         self.configuration = configuration;
         self.abort();
@@ -336,8 +344,9 @@ impl Controller {
                 configuration.resources.iter_mut().flat_map(|resource| resource.primitives_mut());
             primitives.for_each(|primitive| primitive.options.allows_migration = false);
         }
-        let Transition { actions, placements, recheck_s, warnings, .. } =
+        let Transition { mut actions, placements, recheck_s, warnings, .. } =
             schedule(&configuration, &self.status(&configuration), now.unix_s);
+        self.removed.order(&configuration, &mut actions);
         let new = warnings.iter().filter(|warning| !self.warnings.contains(warning));
         outputs.extend(new.cloned().map(Output::Warn));
         self.warnings = warnings;

@@ -23,6 +23,38 @@ fn the_peer_is_promoted_only_after_the_leaving_node_has_stopped() {
 }
 
 #[test]
+fn removed_resources_stop_in_their_former_order() {
+    let primitives = "primitive fs ocf:test:fs\nprimitive db ocf:test:db";
+    let site =
+        format!("{primitives}\nprimitive web ocf:test:web\ngroup site fs db web\nlocation l site 10: a");
+    let mut cluster = Cluster::new(&site);
+    cluster.settle();
+    cluster.configure(&format!("{primitives}\ngroup site fs db\nlocation l site inf: b"));
+    assert!(cluster.settle_except("stop web on a").is_empty());
+    cluster.configure(&format!("{primitives}\ngroup site fs db\nlocation other site inf: b"));
+    assert!(cluster.settle_except("stop web on a").is_empty(), "a new transition has forgotten the order");
+    assert_eq!(
+        cluster.settle(),
+        ["stop web on a", "stop db on a", "stop fs on a", "start fs on b", "start db on b"]
+    );
+    cluster.configure("");
+    assert_eq!(cluster.settle(), ["stop db on b", "stop fs on b"]);
+
+    let mut cluster = Cluster::new(MIRROR);
+    cluster.settle();
+    cluster.configure("");
+    assert_eq!(cluster.settle()[0], "stop fs on a");
+}
+
+#[test]
+fn a_renamed_resource_starts_after_its_former_self_has_stopped() {
+    let mut cluster = Cluster::new("primitive old ocf:test:db\nlocation l old inf: a");
+    cluster.settle();
+    cluster.configure("primitive new ocf:test:db\nlocation l new inf: a");
+    assert_eq!(cluster.settle(), ["stop old on a", "start new on a"]);
+}
+
+#[test]
 fn a_hung_start_delays_only_related_resources() {
     let slow = "primitive slow ocf:test:a\nprimitive after ocf:test:a\norder o inf: slow after\nlocation l slow inf: a";
     let mut cluster = Cluster::new(slow);
