@@ -31,6 +31,7 @@ mod manager;
 pub mod ocf;
 mod quorumtool;
 mod refused_options;
+mod restarting;
 mod simulation;
 mod stonith_admin;
 mod tool;

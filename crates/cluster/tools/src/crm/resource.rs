@@ -10,6 +10,7 @@ use super::starting::Goal;
 use super::stopping::Stop;
 use super::{adjust, delegate, spelling};
 use crate::display::Snapshot;
+use crate::restarting::FormerRoles;
 use crate::{CommandResult, crm_failcount, crm_resource, manager};
 
 pub fn run(command: &Resource, options: Options) -> CommandResult {
@@ -92,31 +93,19 @@ fn restart(ids: &[String], options: Options) -> CommandResult {
             ids.join(", ")
         ));
     }
-    let mut cib = manager::query()?;
-    let role = |resource: &Element| resource.pair("meta_attributes", "target-role").map(str::to_owned);
-    let mut roles: Vec<(String, Option<String>)> = Vec::new();
-    for id in ids {
-        let resource = find_resource(&mut cib, id)?;
-        let inner: Vec<&Element> =
-            resource.descendants().into_iter().skip(1).filter(|inner| inner.is_resource()).collect();
-        // Setting a group's role replaces those of its members, so members with roles of their own are restarted directly.
-        let restarted: Vec<&Element> = match inner.iter().any(|inner| role(inner).is_some()) {
-            true => inner.into_iter().filter(|inner| inner.name == "primitive").collect(),
-            false => vec![resource],
-        };
-        roles.extend(restarted.into_iter().map(|own| (own.id().to_owned(), role(own))));
-    }
-    adjust(roles.iter().map(|(id, _)| Adjustment::TargetRole(id.clone(), Some("Stopped".to_owned()))))?;
+    let roles = manager::transact(|cib| CommandResult::Ok(FormerRoles::stop(cib, ids)?))?;
     let stopped = Stop::Resources(ids).complete().map_err(|why| {
         format!("{why}\nThe restart is incomplete, and the former target roles apply again").into()
     });
-    adjust(roles.into_iter().map(|(id, role)| Adjustment::TargetRole(id, role))).map_err(|why| {
+    let overruled = manager::transact(|cib| CommandResult::Ok(roles.restore(cib)?)).map_err(|why| {
         format!(
             "{why}\nThe stop has taken effect; `crm resource start {}` completes the restart",
             ids.join(" ")
         )
     })?;
-    stopped.and_then(|()| if options.wait { Goal::Started.complete(&active) } else { Ok(()) })
+    overruled
+        .map_or(stopped, |why| Err(why.into()))
+        .and_then(|()| if options.wait { Goal::Started.complete(&active) } else { Ok(()) })
 }
 
 /// The primitives of `ids` that run. A restart or a move leaves the others stopped.

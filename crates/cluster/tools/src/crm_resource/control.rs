@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use cluster_cib::{Element, find_resource};
+use cluster_cib::Element;
 use cluster_manager_api::{Request, Status};
 use cluster_model::NodeStatus;
 
@@ -12,6 +12,7 @@ use super::{Context, moving};
 use crate::daemon::RequestError;
 use crate::display::{Snapshot, base_name};
 use crate::manager;
+use crate::restarting::FormerRoles;
 use crate::tool::{self, Failure, Output, exit};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -171,20 +172,6 @@ fn settle(deadline: Instant, is_verbose: bool) -> Result<(), Failure> {
     }
 }
 
-/// Sets the `target-role` of a resource, and of those in it that have their own, and returns the previous values.
-fn stop(cib: &mut Element, id: &str) -> Result<Vec<(String, Option<String>)>, Failure> {
-    let role = |resource: &Element| resource.pair("meta_attributes", "target-role").map(str::to_owned);
-    let inner = find_resource(cib, id)?.descendants().into_iter().filter(|inner| inner.is_resource());
-    let roles: Vec<(String, Option<String>)> = inner
-        .map(|inner| (inner.id().to_owned(), role(inner)))
-        .filter(|(own, role)| own == id || role.is_some())
-        .collect();
-    for (id, _) in &roles {
-        find_resource(cib, id)?.set_pair("meta_attributes", "target-role", Some("Stopped"));
-    }
-    Ok(roles)
-}
-
 pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure> {
     let id = context.id()?;
     let is_running = |context: &Context<'_>| {
@@ -203,8 +190,8 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
     }
     let ban = context.clone_around(id).map(|clone| clone.id.as_str()).zip(context.node());
     let (roles, earlier_ban) = manager::transact(|cib| match ban {
-        Some((clone, node)) => Ok((Vec::new(), moving::add_ban(cib, clone, node))),
-        None => stop(cib, id).map(|roles| (roles, None)),
+        Some((clone, node)) => Ok((FormerRoles::default(), moving::add_ban(cib, clone, node))),
+        None => Ok::<_, Failure>((FormerRoles::stop(cib, &[id.to_owned()])?, None)),
     })?;
     let deadline = deadline(context.line);
     let expect = |should_run: bool, verb: &str| {
@@ -215,12 +202,9 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
         }
     };
     let stopped = expect(false, "stop");
-    manager::transact(|cib| {
+    let overruled = manager::transact(|cib| {
         ban.inspect(|(clone, node)| moving::lift_ban(cib, clone, node, earlier_ban.as_ref()));
-        for (id, role) in &roles {
-            find_resource(cib, id)?.set_pair("meta_attributes", "target-role", role.as_deref());
-        }
-        Ok::<_, Failure>(())
+        Ok::<_, Failure>(roles.restore(cib)?)
     })
     .map_err(|why| {
         let undo = if ban.is_some() { "clear" } else { "start" };
@@ -228,7 +212,7 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
             format!("{why}\nThe stop has taken effect; `crm resource {undo} {id}` completes the restart");
         Failure::new(why.status, text)
     })?;
-    stopped?;
+    overruled.map_or(stopped, |why| Err(Failure::new(exit::ERROR, why)))?;
     expect(true, "start again")?;
     context.inform(output, format!("Restarted {id}"));
     Ok(())
