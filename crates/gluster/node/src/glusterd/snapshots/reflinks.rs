@@ -74,9 +74,11 @@ pub fn create_home(path: &Path) -> io::Result<()> {
 
 /// Creates the empty directory for a copy of the brick at `source`.
 pub fn create(path: &Path, source: &Path) -> io::Result<()> {
+    // While the brick is open, its disk stays mounted, so nothing is made on the file system above the mount point.
+    let source = File::open(source)?;
     create_home(path)?;
     fs::DirBuilder::new().mode(0o700).create(path)?;
-    follow_copy_on_write(&File::open(source)?, &File::open(path)?)
+    follow_copy_on_write(&source, &File::open(path)?)
 }
 
 /// Removes a copy.
