@@ -710,15 +710,15 @@ fn sharded_files_keep_their_option() {
     gluster(&lab, "a", "volume create v a:/bricks/1");
     gluster(&lab, "a", "volume set v features.shard on features.shard-block-size 4MB");
     gluster(&lab, "a", "volume start v");
-    lab.inside("a", "mount -t glusterfs a:/v /v && head -c 5M /dev/zero > /v/large && umount /v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && mkdir /v/d && truncate -s 5M /v/d/sparse && umount /v");
     for words in ["volume set v features.shard off", "volume reset v features.shard", "volume reset v"] {
-        refuses(&lab, words, "has blocks of sharded files");
+        refuses(&lab, words, "has sharded files");
     }
 
     for words in ["volume stop v", "volume delete v", "volume create v a:/bricks/1 force", "volume start v"] {
         gluster(&lab, "a", words);
     }
-    let size = lab.inside("a", "mount -t glusterfs a:/v /v && stat -c %s /v/large && rm /v/large");
+    let size = lab.inside("a", "mount -t glusterfs a:/v /v && stat -c %s /v/d/sparse && rm /v/d/sparse");
     assert_eq!(size, format!("{}\n", 5 << 20));
     lab.wait_until(TIMEOUT, "a", &format!("{GLUSTER} volume set v features.shard off"));
 }

@@ -7,6 +7,7 @@ pub mod founding;
 mod past;
 mod place;
 mod service_record;
+mod sharding;
 
 use std::fmt::Display;
 
@@ -17,6 +18,7 @@ pub use contents::{Contents, Origin};
 use copies::Omission;
 pub use past::Past;
 pub use service_record::ServiceRecord;
+pub use sharding::ShardedFiles;
 
 /// What a directory is about to become.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -394,7 +394,6 @@ impl LocalJobs {
             self.store.clone(),
             servers.clone(),
             proposer.clone(),
-            self.inspector.clone(),
         );
         let brick_changes = BrickChanges::new(
             local.clone(),

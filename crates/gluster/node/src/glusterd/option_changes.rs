@@ -18,7 +18,6 @@ use support::Support;
 use super::consensus::{Consensus, RaftStorage};
 use super::local_server::LocalServer;
 use super::proposer::Proposer;
-use super::replicas::Inspector;
 use super::servers::Servers;
 use super::store_writer::StoreWriter;
 use super::{holding, raft_log_path, store_files};
@@ -53,7 +52,6 @@ pub struct OptionChanges {
     store: Arc<StoreWriter>,
     servers: Arc<Servers>,
     proposer: Arc<Proposer>,
-    inspector: Arc<Inspector>,
 }
 
 impl OptionChanges {
@@ -63,9 +61,8 @@ impl OptionChanges {
         store: Arc<StoreWriter>,
         servers: Arc<Servers>,
         proposer: Arc<Proposer>,
-        inspector: Arc<Inspector>,
     ) -> Self {
-        Self { local, consensus, store, servers, proposer, inspector }
+        Self { local, consensus, store, servers, proposer }
     }
 
     /// `volume set`: applies all of the options or none.

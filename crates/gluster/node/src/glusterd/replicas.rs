@@ -19,7 +19,7 @@ use threads::Instant;
 use super::healing::Healing;
 use super::local_server::LocalServer;
 use super::servers::Servers;
-pub use directories::Return;
+pub use directories::{Inheritance, Return};
 pub use fragments::Fragment;
 pub use inspection::{
     Inspection, blames, changelog_key, disk_path, has_been_served, has_entries, heal_index, is_blank,

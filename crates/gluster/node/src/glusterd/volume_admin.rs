@@ -11,7 +11,7 @@ use super::local_server::LocalServer;
 use super::peers::PeerRequest;
 use super::proposer::{Checks, Proposer};
 use super::queries::Queries;
-use super::replicas::{DataLoss, ReplicaSafety};
+use super::replicas::{DataLoss, Inheritance, ReplicaSafety};
 use super::servers::{Phase, Servers};
 use super::{brick_directories, random, resolve};
 
@@ -68,14 +68,16 @@ impl VolumeAdmin {
         let found = self.safety.check_new_bricks(&name, id, &bricks, Purpose::Founding)?;
         // Preparing replaces the directories' volume ids, so they are judged first. Its refusals take precedence,
         // because they have GlusterFS's wording.
-        let has_shards = found.iter().flatten().any(|directory| directory.has_shards);
-        let numbers = self.safety.check_founding(&new, found, loss);
+        let inheritance = self.safety.check_founding(&new, found, loss);
         let checks = Checks::begin(None);
-        brick_directories::with_prepared(&self.servers, &bricks, id, force, Phase::Staging, || {
-            let change = Change::Create(Box::new(NewVolume { brick_numbers: numbers?, ..new }));
-            self.proposer.commit_checked(change, checks)
-        })?;
-        if has_shards {
+        let commit = || {
+            let Inheritance { brick_numbers, has_sharded_files } = inheritance?;
+            let change = Change::Create(Box::new(NewVolume { brick_numbers, ..new }));
+            self.proposer.commit_checked(change, checks).map(|()| has_sharded_files)
+        };
+        let has_sharded_files =
+            brick_directories::with_prepared(&self.servers, &bricks, id, force, Phase::Staging, commit)?;
+        if has_sharded_files {
             self.proposer.set_afterwards(&name, SHARD, "on")?;
         }
         if !self.local.settings.prefers_ipv6 {

@@ -14,11 +14,15 @@ use uuid::Uuid;
 
 use super::contents::range_of;
 use super::place::Place;
+use super::sharding::ShardedFiles;
 use crate::glusterd::brick_path;
 use crate::glusterd::replicas::{blames, changelog_key, disk_path, has_been_served, has_entries, heal_index};
 
 /// Shorter than the time for which the requesting server waits.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The part of that time that the search for sharded files may take.
+const SHARD_SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How many entries are examined in search of a file with data.
 const SAMPLE_MAX: usize = 10_000;
@@ -46,6 +50,7 @@ pub enum Files {
 pub struct Past {
     pub has_entries: bool,
     pub files: Files,
+    pub sharded_files: ShardedFiles,
     /// `None` unless the directory still has a volume's id and gfid handles.
     pub volume_id: Option<Uuid>,
     pub root_range: Option<[u8; 8]>,
@@ -63,6 +68,7 @@ impl Past {
         let mut past = Self {
             has_entries: has_entries(root)?,
             files: sample(root)?,
+            sharded_files: ShardedFiles::find(root, Instant::now() + SHARD_SEARCH_TIMEOUT)?,
             volume_id: brick_path::volume_id_of(path).ok().filter(|_| has_been_served(root)),
             root_range: range_of(root),
             place: Place::read(root),

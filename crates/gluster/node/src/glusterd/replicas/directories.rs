@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::inspection::Vacancy;
 use super::{DataLoss, Inspection, ReplicaSafety};
-use crate::glusterd::admission::{self, Origin, Past, Purpose, founding};
+use crate::glusterd::admission::{self, Origin, Past, Purpose, ShardedFiles, founding};
 use crate::glusterd::parallel;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 
@@ -23,6 +23,13 @@ pub enum Return {
     OnlyCopy,
     /// The same, for a directory that another one had replaced.
     Reinstated,
+}
+
+/// What a new volume takes over from its directories.
+pub struct Inheritance {
+    /// The value for [`NewVolume::brick_numbers`].
+    pub brick_numbers: Option<Vec<u32>>,
+    pub has_sharded_files: bool,
 }
 
 impl ReplicaSafety {
@@ -49,14 +56,13 @@ impl ReplicaSafety {
         Ok(found)
     }
 
-    /// Checks that the directories of a new volume go together, and returns its [`NewVolume::brick_numbers`]. `found`
-    /// is from [`Self::check_new_bricks`].
+    /// Checks that the directories of a new volume go together. `found` is from [`Self::check_new_bricks`].
     pub fn check_founding(
         &self,
         new: &NewVolume,
         found: Vec<Option<Inspection>>,
         loss: DataLoss,
-    ) -> Result<Option<Vec<u32>>, Refusal> {
+    ) -> Result<Inheritance, Refusal> {
         let (servers, is_redundant) = (Arc::clone(&self.servers), new.geometry.set_size() > 1);
         let may_have_old_servers = self.local.pool().protocol() == 0;
         let pasts = parallel::map(new.bricks.iter().cloned().zip(found), move |(brick, found)| {
@@ -74,7 +80,11 @@ impl ReplicaSafety {
                 )),
             }
         });
-        founding::check(new, &pasts.into_iter().collect::<Result<Vec<_>, _>>()?, loss)
+        let pasts = pasts.into_iter().collect::<Result<Vec<_>, _>>()?;
+        Ok(Inheritance {
+            brick_numbers: founding::check(new, &pasts, loss)?,
+            has_sharded_files: pasts.iter().any(|past| past.sharded_files == ShardedFiles::Some),
+        })
     }
 
     /// Checks the directory that `reset-brick … commit` puts into service.

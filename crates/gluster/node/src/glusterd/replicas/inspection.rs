@@ -13,7 +13,7 @@ use std::time::Duration;
 use gluster_brick::UNLINK_DIRECTORY;
 use gluster_format::bitrot::{BAD_FILE, QUARANTINE};
 use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, GFID2PATH, INTERNAL_DIR, LINK_TO, handle};
-use gluster_format::{Gfid, ROOT, shard};
+use gluster_format::{Gfid, ROOT};
 use observe::text::count;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -82,9 +82,6 @@ pub struct Inspection {
     /// `None` from a server of protocol 0.
     #[serde(default)]
     pub contents: Option<Contents>,
-    /// The brick holds blocks of sharded files.
-    #[serde(default)]
-    pub has_shards: bool,
 }
 
 /// What a mounted disk has in the place of a brick that it has never held.
@@ -106,7 +103,6 @@ impl Inspection {
         let mut found = Self {
             has_entries: has_entries(root)?,
             is_unfilled: blames(root, own) == Ok(true),
-            has_shards: has_shards(root)?,
             ..Self::default()
         };
         for gfid in damaged_files(root) {
@@ -244,16 +240,6 @@ pub fn has_entries(root: &Path) -> io::Result<bool> {
         let name = entry?.file_name();
         let is_private = [INTERNAL_DIR, "lost+found", ".trashcan"].iter().any(|own| name == **own);
         if !is_private && !name.as_bytes().starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes()) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-fn has_shards(root: &Path) -> io::Result<bool> {
-    let Some(directory) = directory_path(root, &shard::DIRECTORY) else { return Ok(false) };
-    for entry in list(&root.join(directory))? {
-        if shard::base_of(entry?.file_name().as_bytes()).is_some() {
             return Ok(true);
         }
     }

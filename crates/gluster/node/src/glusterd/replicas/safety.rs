@@ -72,10 +72,12 @@ impl Replica<'_> {
         let blames =
             witnesses().filter_map(|(by, found)| Some((by, found, found.pending.get(&self.brick.id)?)));
         if let Some((by, found, pending)) = blames.max_by_key(|(.., pending)| pending.count) {
-            return Some((
-                format!("lacks changes to {} according to {by}", pending.describe()),
-                found.is_running,
-            ));
+            let reason = if by == self.brick {
+                "has not been filled yet".to_owned()
+            } else {
+                format!("lacks changes to {} according to {by}", pending.describe())
+            };
+            return Some((reason, found.is_running));
         }
         // No changelog blames a brick that was emptied by hand. A brick that clients emptied blames the
         // bricks that still have files.
