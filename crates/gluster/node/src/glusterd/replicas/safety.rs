@@ -72,11 +72,8 @@ impl Replica<'_> {
         let blames =
             witnesses().filter_map(|(by, found)| Some((by, found, found.pending.get(&self.brick.id)?)));
         if let Some((by, found, pending)) = blames.max_by_key(|(.., pending)| pending.count) {
-            let reason = if by == self.brick {
-                "has not been filled yet".to_owned()
-            } else {
-                format!("lacks changes to {} according to {by}", pending.describe())
-            };
+            let witness = if by == self.brick { "its own changelog".to_owned() } else { by.to_string() };
+            let reason = format!("lacks changes to {} according to {witness}", pending.describe());
             return Some((reason, found.is_running));
         }
         // No changelog blames a brick that was emptied by hand. A brick that clients emptied blames the
@@ -235,7 +232,7 @@ mod tests {
         );
         assert_eq!(
             first_leaves(&[None, Some(up(&["b"]))], false),
-            Some(format!("{lacks} b:/b")),
+            Some(format!("{lacks} its own changelog")),
             "half healed"
         );
         assert!(first_leaves(&[Some(up(&["b"])), Some(up(&["a"]))], false).is_some(), "a split brain");
