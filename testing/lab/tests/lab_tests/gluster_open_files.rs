@@ -67,6 +67,17 @@ fn on_a_distributed_replicated_volume() {
     }
 }
 
+/// Only two bricks answer, and they disagree for a moment during each rename.
+#[test]
+fn while_a_replica_is_down() {
+    if can_run("while_a_replica_is_down") {
+        let lab = serve("open-degraded", "replica 3 a:/bricks/1 a:/bricks/2 a:/bricks/3", &[]);
+        mount_twice(&lab, "rw");
+        lab.inside("a", "kill -9 $(cat /var/run/gluster/vols/v/a-bricks-1.pid)");
+        lab.inside("a", "timeout 60 python3 /root/replace.py 4 /one /two");
+    }
+}
+
 #[test]
 fn without_leases() {
     if can_run("without_leases") {

@@ -22,6 +22,7 @@ mod new_replicas;
 mod on_access;
 mod options;
 mod other_names;
+mod removals;
 mod removed_names;
 mod sink_entries;
 mod split_brain;

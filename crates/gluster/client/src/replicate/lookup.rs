@@ -164,6 +164,10 @@ impl Lookups<'_> {
         {
             look = self.lookup_once(caller, place).await;
         }
+        if let ((Err(Errno::NOTCONN), Some(LookupMismatch::Name)), Loc::Inode(gfid)) = (&look, place) {
+            Box::pin(self.set.names().await_removal(gfid)).await;
+            look = self.lookup_once(caller, place).await;
+        }
         match (look, place) {
             ((_, Some(LookupMismatch::Name)), Loc::Name(parent, name)) => {
                 let reconcile = || Box::pin(self.reconcile_name(caller, parent, name));
@@ -245,9 +249,12 @@ impl Lookups<'_> {
                 || differ(&replies, unblamed(TransactionType::Metadata), |it| (it.mode, it.uid, it.gid)))
             .then_some(LookupMismatch::Attributes)
         };
+        let is_nameless = !absent.is_empty() && replies.iter().all(|(_, reply)| reply.body.pre.nlink == 0);
         match found {
-            // The inode is being removed, or only a stale brick still has it.
-            Err(_) if self.set.has_quorum(absent) || answers.succeeded().union(absent) == all => {
+            // The inode is being removed, or only a stale brick or a descriptor still has it.
+            Err(_)
+                if self.set.has_quorum(absent) || answers.succeeded().union(absent) == all || is_nameless =>
+            {
                 (Err(answers.error()), mismatch)
             }
             found => (found, mismatch),
