@@ -157,7 +157,8 @@ impl Session {
 
     fn replace_primary_disk(&mut self, _site: &Site, rng: &mut Rng) -> Vec<Step> {
         let before = vec![checkpoint(&self.near, &self.far)];
-        [before, self.near.replace_disk("near", rng.u8(1..=2))].concat()
+        let service = format!("{}; {}", self.near.mount_script(), start_service(&self.near));
+        [before, self.near.replace_disk("near", rng.u8(1..=2)), vec![Step::wait("near", service)]].concat()
     }
 
     fn restore_secondary(&mut self, _site: &Site, _rng: &mut Rng) -> Vec<Step> {
