@@ -48,7 +48,7 @@ pub fn command_line() -> clap::Command {
 
 pub fn explain(args: Vec<OsString>) -> ExitCode {
     let line = cli::parse(args, 2);
-    crate::exit_status("lockstep cluster explain", explanation(&line).map(|text| cli::print(text)))
+    crate::exit_status("lockstep cluster explain", explanation(&line).map(cli::print))
 }
 
 fn explanation(line: &CommandLine) -> Result<String, Error> {

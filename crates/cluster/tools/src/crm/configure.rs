@@ -20,7 +20,7 @@ use crate::{CommandResult, manager};
 pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
     let edit: Edit = match command {
         Configure::Show(selection) => {
-            return render(&shell.preview()?, &selection.words).map(|text| cli::print(text));
+            return render(&shell.preview()?, &selection.words).map(cli::print);
         }
         Configure::Save { words } => return save(&shell.preview()?, words),
         Configure::Verify => return verify(shell),
