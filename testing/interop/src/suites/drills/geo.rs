@@ -174,7 +174,8 @@ impl Session {
             checkpoint(&self.near, &self.far),
             self.near.gluster(format!("{session} stop")),
         ];
-        self.near.snapshot_and_restore(&name, meanwhile)
+        let resume = vec![self.near.gluster(format!("{session} start"))];
+        [self.near.snapshot_and_restore(&name, meanwhile), resume].concat()
     }
 
     fn grow_primary(&mut self, _site: &Site, rng: &mut Rng) -> Vec<Step> {
