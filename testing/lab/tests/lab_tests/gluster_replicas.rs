@@ -683,6 +683,21 @@ fn files_from_before_the_volume_leave_their_brick() {
 }
 
 #[test]
+fn an_older_copy_does_not_take_a_replicas_place() {
+    if !can_run("an_older_copy_does_not_take_a_replicas_place") {
+        return;
+    }
+    let lab = pairs_with_files("older-copy", 2);
+    lab.inside("a", "cp -a /bricks/2 /bricks/copy");
+    write_files(&lab, "x");
+    gluster(&lab, "a", START_RESET);
+    lab.inside("a", "cd /bricks && mv 2 current && mv copy 2");
+    refuses(&lab, &format!("--accept-data-loss {COMMIT_RESET}"), "is not the directory that last served");
+    lab.inside("a", "cd /bricks && rm -r 2 && cp -a current 2");
+    gluster(&lab, "a", COMMIT_RESET);
+}
+
+#[test]
 fn empty_bricks_do_not_outvote_the_last_fragments() {
     if !can_run("empty_bricks_do_not_outvote_the_last_fragments") {
         return;

@@ -91,12 +91,14 @@ impl PeerRequests {
         let pool = self.local.pool();
         let Ok(volume) = pool.volume(name) else { return Ok(()) };
         let Ok(brick) = self.local.brick(volume, path) else { return Ok(()) };
+        let record = ServiceRecord::new(&self.local, volume.id, brick);
         if !volume.is_redundant() {
-            let recorded = ServiceRecord::new(&self.local, volume.id, brick).begin_reset();
-            recorded
+            record
+                .begin_reset()
                 .map_err(|error| Refusal(format!("cannot record that {brick} is being reset: {error}")))?;
         }
         self.processes.stop_brick(name, brick);
+        record.disown_copies();
         Ok(())
     }
 

@@ -123,6 +123,13 @@ impl<'a> ServiceRecord<'a> {
         }
     }
 
+    /// Gives the directory of a stopped brick a new stamp, so that no copy from the time when it ran passes for it.
+    pub fn disown_copies(&self) {
+        if self.is_current() {
+            self.log_failure(self.stamp());
+        }
+    }
+
     fn log_failure(&self, recorded: io::Result<()>) {
         if let Err(error) = recorded {
             tracing::warn!("cannot record which disk serves as brick {}: {error}", self.brick);
@@ -131,6 +138,10 @@ impl<'a> ServiceRecord<'a> {
 
     fn replace(&self) -> io::Result<()> {
         self.forget()?;
+        self.stamp()
+    }
+
+    fn stamp(&self) -> io::Result<()> {
         let stamp = serde_json::to_vec(&Stamp {
             volume_id: self.volume_id,
             brick_id: self.brick.id.clone(),
