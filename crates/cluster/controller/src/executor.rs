@@ -3,6 +3,7 @@
 mod attributes;
 mod ledger;
 mod monitors;
+mod outdated;
 mod resource;
 mod snapshot;
 
@@ -19,6 +20,7 @@ use crate::task::{Origin, Task, Ticket};
 use crate::{Time, primitive_id};
 pub use attributes::AttributeError;
 use attributes::AttributeStore;
+pub use outdated::OutdatedInstances;
 use resource::{Context, LocalResource};
 pub use snapshot::ExecutorSnapshot;
 

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::configuration::Configuration;
 use crate::operation::Operation;
 use crate::resource::{Agent, CloneSet, Primitive};
-use crate::rule::{Attributes, evaluate};
+use crate::rule::{AttributeSet, Attributes, Rule, evaluate};
 use crate::status::ExecutionStatus;
 
 /// A primitive as it is defined for one node. It outlives the primitive's removal from the configuration.
@@ -17,6 +19,36 @@ pub struct Definition {
     node: Attributes,
     /// The meta-attributes that the agent gets with every action.
     meta: Attributes,
+}
+
+/// The part of a [`Definition`] that a stop needs, in a form that can be stored.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct StopDefinition {
+    id: String,
+    agent: Agent,
+    parameters: Attributes,
+    meta: Attributes,
+    timeout: Duration,
+}
+
+impl From<&Definition> for StopDefinition {
+    fn from(definition: &Definition) -> Self {
+        let Call { resource, agent, timeout, parameters, .. } = definition.call("stop", Duration::ZERO);
+        Self { id: resource, agent, parameters, meta: definition.meta.clone(), timeout }
+    }
+}
+
+impl From<StopDefinition> for Definition {
+    fn from(StopDefinition { id, agent, parameters, meta, timeout }: StopDefinition) -> Self {
+        let primitive = Primitive {
+            id: id.clone(),
+            agent,
+            parameters: vec![AttributeSet { rule: Rule::Constant(true), values: parameters }],
+            operations: vec![Operation { timeout, ..Operation::new("stop") }],
+            ..Primitive::default()
+        };
+        Self { id, primitive, node: Attributes::new(), meta }
+    }
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -22,7 +22,7 @@ mod status;
 mod takeover;
 
 pub use alert::{Alert, AlertSelection};
-pub use call::{Call, Definition, Outcome};
+pub use call::{Call, Definition, Outcome, StopDefinition};
 pub use components::components;
 pub use configuration::{Configuration, FenceLevel, FenceTarget, Node};
 pub use constraint::{

@@ -134,6 +134,28 @@ fn a_node_is_clean_when_it_has_left_or_an_administrator_says_so() {
 }
 
 #[test]
+fn what_a_node_in_maintenance_leaves_running_is_neither_started_again_nor_forgotten() {
+    if !can_run("what_a_node_in_maintenance_leaves_running_is_neither_started_again_nor_forgotten") {
+        return;
+    }
+    let lab = cluster("left-running", 3);
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
+    lab.wait_until(TIMEOUT, "b", "crm -w node maintenance a");
+    stop_daemon(&lab, "a", "TERM");
+    lab.wait_until(TIMEOUT, "b", "lockstep status | grep -q 'it waits for what was left running on a'");
+    lab.inside("b", "test ! -e /run/db");
+
+    cluster::daemon(&lab, "a", "cluster daemon");
+    lab.wait_until(TIMEOUT, "b", "crm status | grep -q 'db.*Started a'");
+    lab.wait_until(TIMEOUT, "b", "crm -w configure delete db");
+    stop_daemon(&lab, "a", "TERM");
+    cluster::daemon(&lab, "a", "cluster daemon");
+    lab.wait_until(TIMEOUT, "b", "crm status | grep -q 'db.*ORPHANED Started a'");
+    lab.wait_until(TIMEOUT, "b", "crm -w node ready a");
+    lab.wait_until(TIMEOUT, "a", "test ! -e /run/db");
+}
+
+#[test]
 fn a_crashed_daemon_finds_what_it_was_starting() {
     if !can_run("a_crashed_daemon_finds_what_it_was_starting") {
         return;

@@ -104,24 +104,29 @@ impl LocalResource {
         }
     }
 
+    /// Whether the resource may be running with a definition that the configuration no longer has.
+    pub fn is_outdated(&self, context: &Context) -> bool {
+        self.ledger.summary().at_most() > Level::Stopped
+            && self.started().map(identity) != context.definition(&self.id).as_ref().map(identity)
+    }
+
     /// `None` while a task is outstanding, or the resource runs with a definition that the configuration no longer has.
     pub fn snapshot(&self, context: &Context) -> Option<(Instance, Option<String>)> {
-        let is_current = self.ledger.summary().at_most() == Level::Stopped
-            || self.started().map(identity) == context.definition(&self.id).as_ref().map(identity);
         let is_idle = self.queue.is_empty() && self.tickets().next().is_none();
-        (is_current && is_idle).then(|| (self.instance(), self.clone_number.clone()))
+        (!self.is_outdated(context) && is_idle).then(|| (self.instance(), self.clone_number.clone()))
     }
 
     pub fn restore(
         id: &str,
         instance: Instance,
         clone_number: Option<String>,
+        started: Option<Definition>,
         context: &Context,
         now: Instant,
     ) -> Self {
         let records = instance.history.iter().flat_map(|history| &history.operations);
         context.last_call_id.update(|last| records.map(|record| record.call_id).fold(last, i64::max));
-        let ledger = Ledger::restore(instance, context.definition(id));
+        let ledger = Ledger::restore(instance, started);
         let mut resource = Self { ledger, clone_number, ..Self::new(id) };
         resource.arm_monitors(context, now);
         resource

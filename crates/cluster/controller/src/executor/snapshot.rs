@@ -40,7 +40,9 @@ impl Executor {
             }
         }
         for (id, (instance, clone_number)) in snapshot.resources {
-            let resource = LocalResource::restore(&id, instance, clone_number, &self.context, now.monotonic);
+            let started = self.context.definition(&id);
+            let resource =
+                LocalResource::restore(&id, instance, clone_number, started, &self.context, now.monotonic);
             self.resources.insert(id, resource);
         }
         self.is_changed = true;

@@ -17,6 +17,24 @@ fn run(executor: &mut Executor, resource: &str, action: &str, exit_code: i32) {
 }
 
 #[test]
+fn the_next_daemon_stops_a_changed_or_removed_resource_as_it_was_started() {
+    for today in ["primitive r ocf:test:a params directory=/new", ""] {
+        let mut first = Executor::new("a", configuration("primitive r ocf:test:a params directory=/old"));
+        run(&mut first, "r", "start", 0);
+        assert!(first.outdated_instances().is_empty());
+        first.configure(configuration(today), at(0));
+
+        let mut second = Executor::new("a", configuration(today));
+        second.inherit(first.outdated_instances(), at(0));
+        assert_eq!(second.report()["r"].level, Started);
+        let stop = Task::Run { resource: "r".to_owned(), action: "stop".to_owned(), meta: [].into() };
+        second.submit(Ticket { origin: Origin::Session(1), number: 1 }, stop, at(0));
+        let [Job::Agent(call)] = &second.poll(at(0))[..] else { panic!("no stop") };
+        assert_eq!(call.parameters["directory"], "/old");
+    }
+}
+
+#[test]
 fn exit_codes_determine_level_condition_and_fail_count() {
     let cases: [(&[(&str, i32)], _); 14] = [
         (&[("monitor", 0)], (Started, Good, 0)),

@@ -4,6 +4,7 @@ mod alerts;
 mod halting;
 mod jobs;
 mod leaving;
+mod outdated;
 mod report;
 mod requests;
 mod session;
@@ -40,6 +41,8 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum ServiceError {
     #[error("cannot prepare the directories of resource agents: {0}")]
     Agents(std::io::Error),
+    #[error("cannot read cluster-left-running.json in the run directory: {0}")]
+    LeftRunning(std::io::Error),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -115,6 +118,7 @@ impl ResourceService {
             is_halting: false,
             is_evicted: false,
         };
+        state.executor.inherit(outdated::take(&**node.host()).map_err(ServiceError::LeftRunning)?, now());
         state.apply_cib(&node, &fencer);
         let saver = Saver::spawn(store.path().to_owned(), move |cib: &String| store.write(cib));
         let (unmounter, state, changed) = (Mutex::default(), Mutex::new(state), Condvar::new());
