@@ -101,7 +101,7 @@ fn unmonitored(snapshot: &Snapshot, ids: &[String]) -> Vec<String> {
         .collect()
 }
 
-fn apply(cib: &mut Element, adjustments: &[Adjustment]) -> Result<(), EditError> {
+pub(crate) fn apply(cib: &mut Element, adjustments: &[Adjustment]) -> Result<(), EditError> {
     let nodes = cib.child_mut("configuration").child_mut("nodes").all("node");
     let nodes: Vec<String> = nodes.filter_map(|node| node.get("uname")).map(str::to_owned).collect();
     adjustments.iter().try_for_each(|adjustment| cluster_cib::adjust(cib, adjustment, &nodes))

@@ -10,7 +10,7 @@ use super::starting::Goal;
 use super::stopping::Stop;
 use super::{adjust, delegate, spelling};
 use crate::display::Snapshot;
-use crate::restarting::FormerRoles;
+use crate::restarting::{FormerRoles, Restoration};
 use crate::{CommandResult, crm_failcount, crm_resource, manager};
 
 pub fn run(command: &Resource, options: Options) -> CommandResult {
@@ -93,11 +93,16 @@ fn restart(ids: &[String], options: Options) -> CommandResult {
             ids.join(", ")
         ));
     }
-    let roles = manager::transact(|cib| CommandResult::Ok(FormerRoles::stop(cib, ids)?))?;
+    let roles = FormerRoles::read(&mut manager::query()?, ids)?;
+    adjust(roles.stops())?;
     let stopped = Stop::Resources(ids).complete().map_err(|why| {
         format!("{why}\nThe restart is incomplete, and the former target roles apply again").into()
     });
-    let overruled = manager::transact(|cib| CommandResult::Ok(roles.restore(cib)?)).map_err(|why| {
+    let restore = || -> CommandResult<Option<String>> {
+        let Restoration { adjustments, objection } = roles.restoration(&mut manager::query()?)?;
+        adjust(adjustments).map(|()| objection)
+    };
+    let overruled = restore().map_err(|why| {
         format!(
             "{why}\nThe stop has taken effect; `crm resource start {}` completes the restart",
             ids.join(" ")

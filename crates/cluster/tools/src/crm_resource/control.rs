@@ -11,9 +11,9 @@ use super::arguments::CommandLine;
 use super::{Context, moving};
 use crate::daemon::RequestError;
 use crate::display::{Snapshot, base_name};
-use crate::manager;
-use crate::restarting::FormerRoles;
+use crate::restarting::{FormerRoles, Restoration};
 use crate::tool::{self, Failure, Output, exit};
+use crate::{crm, manager};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -191,7 +191,11 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
     let ban = context.clone_around(id).map(|clone| clone.id.as_str()).zip(context.node());
     let (roles, earlier_ban) = manager::transact(|cib| match ban {
         Some((clone, node)) => Ok((FormerRoles::default(), moving::add_ban(cib, clone, node))),
-        None => Ok::<_, Failure>((FormerRoles::stop(cib, &[id.to_owned()])?, None)),
+        None => {
+            let roles = FormerRoles::read(cib, &[id.to_owned()])?;
+            crm::apply(cib, &roles.stops())?;
+            Ok::<_, Failure>((roles, None))
+        }
     })?;
     let deadline = deadline(context.line);
     let expect = |should_run: bool, verb: &str| {
@@ -204,7 +208,9 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
     let stopped = expect(false, "stop");
     let overruled = manager::transact(|cib| {
         ban.inspect(|(clone, node)| moving::lift_ban(cib, clone, node, earlier_ban.as_ref()));
-        Ok::<_, Failure>(roles.restore(cib)?)
+        let Restoration { adjustments, objection } = roles.restoration(cib)?;
+        crm::apply(cib, &adjustments)?;
+        Ok::<_, Failure>(objection)
     })
     .map_err(|why| {
         let undo = if ban.is_some() { "clear" } else { "start" };
