@@ -564,9 +564,10 @@ fn a_heal_keeps_a_file_that_was_in_the_directory_before_the_volume() {
     gluster(&lab, "a", "volume start v");
     lab.inside("a", "mount -t glusterfs a:/v /v && echo first > /v/first");
     await_healed(&lab, "a", 3);
-    gluster(&lab, "a", "volume reset-brick v a:/bricks/1 start");
+    refuses(&lab, "volume reset-brick v a:/bricks/1 start", "would stay: /report");
+    gluster(&lab, "a", "--accept-data-loss volume reset-brick v a:/bricks/1 start");
     lab.inside("a", "echo missed > /v/missed");
-    gluster(&lab, "a", "volume reset-brick v a:/bricks/1 a:/bricks/1 commit force");
+    gluster(&lab, "a", "--accept-data-loss volume reset-brick v a:/bricks/1 a:/bricks/1 commit force");
     await_healed(&lab, "a", 3);
     assert_eq!(lab.inside("a", "cat /bricks/1/missed /bricks/1/report; umount /v"), "missed\nprecious\n");
 }
