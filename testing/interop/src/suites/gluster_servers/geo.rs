@@ -249,16 +249,24 @@ fn failover() -> anyhow::Result<()> {
 
 /// The bricks free a client's locks when its connection closes, which sshd does not do for a site that is lost.
 fn silent_primary() -> anyhow::Result<()> {
-    const CLIENTS: &str = "gluster volume status s clients | grep -c ':[0-9]\\+  *[0-9]' || true";
+    const CLIENTS: &str = "gluster volume status s clients >/run/status";
     let sites = Sites::start(&[Lockstep; 2], Lockstep, "replica 2", &[])?;
     let (pool, secondary) = (sites.pool(), sites.secondary());
-    let count_clients = || anyhow::Ok(pool.run(secondary, CLIENTS)?.trim().parse::<u32>()?);
     sites.begin()?;
     sites.await_checkpoint(0, &sites.command())?;
-    let with_session = count_clients()?;
-    (0..secondary).try_for_each(|server| pool.run(server, "pkill -STOP -x ssh || true").map(drop))?;
-    pool.wait_for(secondary, &format!("test $({CLIENTS}) -lt {with_session}"))?;
-    (0..secondary).try_for_each(|server| pool.run(server, "pkill -CONT -x ssh || true").map(drop))?;
+    let addresses = "awk '/:[0-9]+ +[0-9]/ { print $1 }' /run/status";
+    pool.run(secondary, &format!("{CLIENTS} && {addresses} >/run/former && test -s /run/former"))?;
+    let senders: Vec<usize> =
+        (0..secondary).filter(|server| pool.run(*server, "pgrep -x ssh").is_ok()).collect();
+    ensure!(!senders.is_empty(), "no server has logged in to the secondary");
+    for sender in &senders {
+        pool.run(*sender, "pkill -STOP -x ssh")?;
+    }
+    // The session may log in again meanwhile, so only the former connections count.
+    pool.wait_for(secondary, &format!("{CLIENTS} && ! grep -wFf /run/former /run/status"))?;
+    for sender in &senders {
+        pool.run(*sender, "pkill -CONT -x ssh")?;
+    }
     change(&sites, "echo later >file")?;
     sites.check_arrival()
 }
