@@ -4,7 +4,7 @@ use cluster_cib::{EditError, Element, find_resource};
 use cluster_manager_api::Adjustment;
 
 /// Roles are read without regard to case, and other commands write `Stopped`. So this spelling tells a restart's own
-/// stop from one that somebody has ordered meanwhile.
+/// stop from one that another command has ordered meanwhile.
 const OWN_STOP: &str = "stopped";
 
 fn role(resource: &Element) -> Option<&str> {

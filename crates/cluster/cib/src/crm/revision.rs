@@ -25,7 +25,8 @@ pub struct Revision {
 
 impl Revision {
     pub fn between(before: &Element, after: &Element) -> Self {
-        let (mut old, new) = (objects_by_name(before), objects_by_name(after));
+        let mut old = objects_by_name(before);
+        let new = objects_by_name(after);
         let changed: BTreeSet<String> =
             old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).cloned().collect();
         let mut statements: Vec<Element> = after.all("configuration").flat_map(objects).collect();

@@ -52,7 +52,8 @@ fn needs(configuration: &Configuration) -> Needs<'_> {
 
 /// All that can be reached from `start` in steps of `next`, without `start` itself unless it is on a cycle.
 fn reachable<T: Copy + Ord>(start: T, next: impl Fn(T) -> Vec<T>) -> BTreeSet<T> {
-    let (mut reached, mut pending) = (BTreeSet::new(), vec![start]);
+    let mut reached = BTreeSet::new();
+    let mut pending = vec![start];
     while let Some(at) = pending.pop() {
         pending.extend(next(at).into_iter().filter(|found| reached.insert(*found)));
     }
@@ -76,7 +77,8 @@ impl Removed {
         let needs = needs(old);
         let inverse: Needs<'_> = needs.iter().map(|(dependent, provider)| (*provider, *dependent)).collect();
         for primitive in gone {
-            let (providers, dependents) = (closure(&primitive.id, &needs), closure(&primitive.id, &inverse));
+            let providers = closure(&primitive.id, &needs);
+            let dependents = closure(&primitive.id, &inverse);
             self.0.insert(
                 primitive.id.clone(),
                 Former { agent: primitive.agent.clone(), providers, dependents },

@@ -76,7 +76,7 @@ pub struct StandingCheck {
 }
 
 impl StandingCheck {
-    /// Returns the answers once they make a majority with this server. A server that hears a leader asks nobody,
+    /// Returns the answers once they make a majority with this server. A server that hears a leader asks no peer,
     /// because the leader keeps its configuration current.
     fn ask(&self, pool: &Pool) -> Vec<Standing> {
         if !self.consensus.is_member() || self.consensus.has_leader() || pool.protocol() == 0 {
