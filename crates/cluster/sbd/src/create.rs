@@ -3,8 +3,8 @@
 //! It erases all slots. A node takes its slot again only when it follows the new timeouts, so no message is sent to a
 //! node whose watchdog would outlast a shorter `msgwait`.
 
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use conf::FileSystem;
@@ -36,14 +36,16 @@ struct Created {
 pub fn create(settings: &Settings, outcome: &mut Outcome) {
     let timeouts = settings.timeouts;
     let watched = watched_devices();
-    let is_in_use = settings.devices.iter().filter_map(|path| number(path)).any(|own| watched.contains(&own));
+    let is_in_use = settings.devices.iter().any(|path| is_among(path, &watched));
     if let Err(why) = check(&timeouts, is_in_use) {
         return outcome.fail(PROGRAM, format!("{why}. Nothing was changed"));
     }
     let mut refusals = devices::all(settings, |disk| disk.check_unused());
-    // A device that has failed does not keep the others from getting new timeouts.
-    refusals.retain(|(_, result)| {
-        matches!(result, Err(DiskError::InUse | DiskError::Occupied(_) | DiskError::Unprobed(_)))
+    // A watched device that has failed does not keep the others from getting new timeouts. Another may be mistyped.
+    refusals.retain(|(path, result)| match result {
+        Ok(()) => false,
+        Err(DiskError::InUse | DiskError::Occupied(_) | DiskError::Unprobed(_)) => true,
+        Err(_) => !is_among(path, &watched),
     });
     if !refusals.is_empty() {
         return outcome
@@ -94,16 +96,22 @@ fn check(timeouts: &Timeouts, is_in_use: bool) -> Result<(), String> {
 }
 
 fn number(device: &Path) -> Option<u64> {
-    device.metadata().ok().map(|found| found.rdev())
+    let found = device.metadata().ok()?;
+    found.file_type().is_block_device().then(|| found.rdev())
 }
 
-/// The numbers of the devices of sbd.service, if the daemon is running on this node.
-fn watched_devices() -> Vec<u64> {
+/// A device that has vanished is known only by its path.
+fn is_among(device: &Path, devices: &[PathBuf]) -> bool {
+    let own = number(device);
+    devices.iter().any(|other| other == device || own.is_some() && number(other) == own)
+}
+
+/// The devices of sbd.service, if the daemon is running on this node.
+fn watched_devices() -> Vec<PathBuf> {
     if Client::connect(&protocol::socket(), seconds(1)).is_err() {
         return Vec::new();
     }
-    let service = Settings::of_service(&FileSystem).unwrap_or_default();
-    service.devices.iter().filter_map(|path| number(path)).collect()
+    Settings::of_service(&FileSystem).unwrap_or_default().devices
 }
 
 fn initialize(

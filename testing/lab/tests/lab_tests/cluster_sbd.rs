@@ -317,7 +317,12 @@ fn create_overwrites_no_file_system() {
     lab.inside("a", "umount /mnt");
     assert!(lab.expect_status("a", create, 1).contains("existing filesystem (ext4)"));
     assert_eq!(lab.inside("a", "mount /dev/xvdb /mnt && cat /mnt/file && umount /mnt"), "kept\n");
-    lab.inside("a", &format!("wipefs --all /dev/xvdb && {create} && {create}"));
+    lab.inside("a", "wipefs --all /dev/xvdb");
+    assert!(
+        lab.expect_status("a", "sbd -d /dev/xvdb -d /dev/mistyped create", 1).contains("Nothing was changed")
+    );
+    lab.expect_status("a", "sbd -d /dev/xvdb dump", 1);
+    lab.inside("a", &format!("{create} && {create}"));
 }
 
 #[test]
