@@ -3,9 +3,9 @@
 mod attributes;
 mod ledger;
 mod monitors;
-mod outdated;
 mod resource;
 mod snapshot;
+mod survivors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use crate::task::{Origin, Task, Ticket};
 use crate::{Time, primitive_id};
 pub use attributes::AttributeError;
 use attributes::AttributeStore;
-pub use outdated::OutdatedInstances;
 use resource::{Context, LocalResource};
 pub use snapshot::ExecutorSnapshot;
+pub use survivors::Survivors;
 
 /// Work for the caller, which passes its result back.
 #[derive(Clone, Debug)]
@@ -46,6 +46,8 @@ pub enum Completion {
 pub struct Executor {
     context: Context,
     resources: BTreeMap<String, LocalResource>,
+    /// What the previous daemon has left running, until it is probed.
+    inherited: Survivors,
     attributes: AttributeStore,
     is_coordinator: bool,
     /// The first one is in progress if `is_unfencing`.
@@ -60,6 +62,7 @@ impl Executor {
         Self {
             context: Context::new(node, configuration, &Attributes::new(), false),
             resources: BTreeMap::new(),
+            inherited: Survivors::default(),
             attributes: AttributeStore::default(),
             is_coordinator: false,
             unfencings: Vec::new(),
@@ -83,6 +86,7 @@ impl Executor {
             self.is_changed |= resource.discard_stale_probe(&self.context);
             self.is_changed |= resource.arm_monitors(&self.context, now.monotonic);
         }
+        self.adopt_outdated(now);
     }
 
     /// Whether the cluster may start, stop, promote or demote a resource on this node.
@@ -110,6 +114,7 @@ impl Executor {
             _ => task.resource().unwrap_or_default().to_owned(),
         };
         if task.action().is_some() && self.configuration().primitive(&id).is_some() {
+            self.inherited.remove(&id);
             self.resources.entry(id.clone()).or_insert_with(|| LocalResource::new(&id));
         }
         if let Some(resource) = self.resources.get_mut(&id) {

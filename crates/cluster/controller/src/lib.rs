@@ -20,7 +20,7 @@ mod shutdown_locks;
 mod task;
 
 pub use controller::{Controller, MemberReport, Output};
-pub use executor::{AttributeError, Completion, Executor, ExecutorSnapshot, Job, OutdatedInstances};
+pub use executor::{AttributeError, Completion, Executor, ExecutorSnapshot, Job, Survivors};
 pub use halt::{Extent, Halt, kept_without_quorum};
 pub use holds::{AbsenceState, Accounted, Holds, Limit, Situation, left_running, limits};
 pub use shutdown_locks::{LockTable, LockedMember};

@@ -22,7 +22,7 @@ pub struct Definition {
 }
 
 /// The part of a [`Definition`] that a stop needs, in a form that can be stored.
-#[derive(Clone, Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct StopDefinition {
     id: String,
     agent: Agent,

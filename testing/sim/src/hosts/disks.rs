@@ -24,6 +24,13 @@ pub enum DiskFault {
 
 impl SimulatedHost {
     fn write(&self, path: &Path, contents: &[u8], needs_space: bool) -> io::Result<()> {
+        // The run directory is in memory.
+        if path.starts_with(control::run_directory()) {
+            if self.is_alive() {
+                self.rack.write_file(self.at, path, contents);
+            }
+            return Ok(());
+        }
         let fault = || self.rack.machine(self.at, |machine| machine.disk_fault);
         let take_time = || threads::sleep(Duration::from_nanos(self.rack.draw(100 * US, 10 * MS)));
         take_time();

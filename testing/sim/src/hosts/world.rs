@@ -332,6 +332,7 @@ impl<L: Workload> World<L> {
         let system = self.rack.machine(at, |machine| {
             (machine.sbd, machine.drbd_lease_ns, machine.paused_until) = (None, None, 0);
             machine.agents.clear();
+            machine.files.retain(|path, _| !path.starts_with(control::run_directory()));
             machine.system.take()
         });
         system.into_iter().for_each(|process| self.scheduler.kill(process));

@@ -87,7 +87,7 @@ struct Running {
     began: Time,
 }
 
-fn identity(definition: &Definition) -> (Agent, Attributes) {
+pub(super) fn identity(definition: &Definition) -> (Agent, Attributes) {
     (definition.primitive().agent.clone(), definition.parameters())
 }
 
@@ -105,9 +105,15 @@ impl LocalResource {
     }
 
     /// Whether the resource may be running with a definition that the configuration no longer has.
-    pub fn is_outdated(&self, context: &Context) -> bool {
+    fn is_outdated(&self, context: &Context) -> bool {
         self.ledger.summary().at_most() > Level::Stopped
             && self.started().map(identity) != context.definition(&self.id).as_ref().map(identity)
+    }
+
+    /// Whether the resource may be running, and is unmanaged or outdated.
+    pub fn would_survive(&self, context: &Context) -> bool {
+        let is_active = self.ledger.summary().at_most() > Level::Stopped;
+        is_active && (!context.is_managed(&self.id) || self.is_outdated(context))
     }
 
     /// `None` while a task is outstanding, or the resource runs with a definition that the configuration no longer has.

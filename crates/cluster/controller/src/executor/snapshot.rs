@@ -43,6 +43,7 @@ impl Executor {
             let started = self.context.definition(&id);
             let resource =
                 LocalResource::restore(&id, instance, clone_number, started, &self.context, now.monotonic);
+            self.inherited.remove(&id);
             self.resources.insert(id, resource);
         }
         self.is_changed = true;

@@ -21,12 +21,31 @@ fn the_next_daemon_stops_a_changed_or_removed_resource_as_it_was_started() {
     for today in ["primitive r ocf:test:a params directory=/new", ""] {
         let mut first = Executor::new("a", configuration("primitive r ocf:test:a params directory=/old"));
         run(&mut first, "r", "start", 0);
-        assert!(first.outdated_instances().is_empty());
+        assert_eq!(first.survivors(), Default::default());
         first.configure(configuration(today), at(0));
 
         let mut second = Executor::new("a", configuration(today));
-        second.inherit(first.outdated_instances(), at(0));
+        second.inherit(first.survivors(), at(0));
         assert_eq!(second.report()["r"].level, Started);
+        let stop = Task::Run { resource: "r".to_owned(), action: "stop".to_owned(), meta: [].into() };
+        second.submit(Ticket { origin: Origin::Session(1), number: 1 }, stop, at(0));
+        let [Job::Agent(call)] = &second.poll(at(0))[..] else { panic!("no stop") };
+        assert_eq!(call.parameters["directory"], "/old");
+    }
+}
+
+#[test]
+fn an_unmanaged_resource_that_changes_between_two_daemons_is_stopped_as_it_was_started() {
+    const FORMER: &str = "primitive r ocf:test:a params directory=/old\nproperty maintenance-mode=true";
+    for today in ["primitive r ocf:test:a params directory=/new", ""] {
+        let mut first = Executor::new("a", configuration(FORMER));
+        run(&mut first, "r", "monitor", 0);
+
+        let mut second = Executor::new("a", configuration(FORMER));
+        second.inherit(first.survivors(), at(0));
+        assert!(second.report().is_empty(), "an unchanged resource is probed");
+        assert_eq!(second.survivors(), first.survivors());
+        second.configure(configuration(today), at(0));
         let stop = Task::Run { resource: "r".to_owned(), action: "stop".to_owned(), meta: [].into() };
         second.submit(Ticket { origin: Origin::Session(1), number: 1 }, stop, at(0));
         let [Job::Agent(call)] = &second.poll(at(0))[..] else { panic!("no stop") };

@@ -4,11 +4,11 @@ mod alerts;
 mod halting;
 mod jobs;
 mod leaving;
-mod outdated;
 mod report;
 mod requests;
 mod session;
 mod succession;
+mod survivors;
 mod system_shutdown;
 mod unmounting;
 
@@ -29,6 +29,7 @@ use crate::saver::Saver;
 use crate::shutdown::Shutdown;
 use session::Session;
 pub use succession::ResourceObstacle;
+use survivors::SurvivorsFile;
 
 /// How often the shutdown flag and the date rules are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -65,6 +66,7 @@ struct State {
     /// The others have gone on without this node since it stored the CIB.
     is_stale: bool,
     executor: Executor,
+    survivors: SurvivorsFile,
     polled: report::PolledStatus,
     alerts: alerts::Alerts,
     /// The copy that the coordinator has sent last.
@@ -102,6 +104,7 @@ impl ResourceService {
         let cib = Cib::new(store.read()?, &node);
         let mut state = State {
             executor: Executor::new(node.own_name(), Arc::clone(cib.configuration())),
+            survivors: SurvivorsFile::read(&**node.host()).map_err(ServiceError::LeftRunning)?,
             cib,
             is_stale: false,
             polled: report::PolledStatus::new(node.own_name()),
@@ -118,7 +121,7 @@ impl ResourceService {
             is_halting: false,
             is_evicted: false,
         };
-        state.executor.inherit(outdated::take(&**node.host()).map_err(ServiceError::LeftRunning)?, now());
+        state.executor.inherit(state.survivors.contents().clone(), now());
         state.apply_cib(&node, &fencer);
         let saver = Saver::spawn(store.path().to_owned(), move |cib: &String| store.write(cib));
         let (unmounter, state, changed) = (Mutex::default(), Mutex::new(state), Condvar::new());
@@ -184,7 +187,12 @@ impl State {
         fencer.configure(self.cib.configuration());
         node.set_findings(self.cib.findings().to_vec());
         self.executor.configure(Arc::clone(self.cib.configuration()), now());
+        self.record_survivors(node);
         self.alert_of_attributes(node);
+    }
+
+    fn record_survivors(&mut self, node: &Node) {
+        self.survivors.update(&**node.host(), &self.executor);
     }
 
     fn queue_report(&mut self) {

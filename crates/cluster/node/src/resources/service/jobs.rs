@@ -44,6 +44,8 @@ impl ResourceService {
                 let mut state = self.state();
                 let expected_code = state.executor.expected_code(&call);
                 let completion = state.executor.complete(&call.resource, &outcome, now());
+                let State { survivors, executor, .. } = &mut *state;
+                survivors.update_for(&call.resource, &**self.node.host(), executor);
                 log(&call, &outcome, completion);
                 if completion != Completion::Unchanged {
                     state.alert_of_result(self.node.own_name(), &call, &outcome, expected_code, took);

@@ -59,8 +59,7 @@ impl ResourceService {
             // Maintenance may have ended while a mount was busy, and another mount may have been made since.
             let is_done = !is_detaching || self.state().cib.configuration().options.is_in_maintenance;
             if is_done && matches!(self.dlm.handle_request(Request::Stop), Reply::Done) {
-                let left_running = self.state().executor.outdated_instances();
-                return super::outdated::store(&**self.node.host(), &left_running);
+                return self.state().record_survivors(&self.node);
             }
         }
     }

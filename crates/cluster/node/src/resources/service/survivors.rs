@@ -1,9 +1,11 @@
-//! Keeps the [`OutdatedInstances`] between two daemons. The file is in the run directory, so a reboot ends it with them.
+//! Keeps the [`Survivors`] for the next daemon. The file is in the run directory, so a reboot ends it with them.
+//!
+//! *Invariant:* the file is current before a new CIB is saved and before an operation begins, so a crash loses nothing.
 
 use std::io;
 use std::path::PathBuf;
 
-use cluster_controller::OutdatedInstances;
+use cluster_controller::{Executor, Survivors};
 
 use crate::host::Host;
 
@@ -13,27 +15,45 @@ fn path() -> PathBuf {
     control::run_directory().join("cluster-left-running.json")
 }
 
+pub struct SurvivorsFile {
+    contents: Survivors,
+}
+
+impl SurvivorsFile {
+    pub fn read(host: &dyn Host) -> io::Result<Self> {
+        if !host.exists(&path()) {
+            return Ok(Self { contents: Survivors::default() });
+        }
+        Ok(Self { contents: serde_json::from_slice(&host.read(&path(), FILE_BYTES_MAX)?)? })
+    }
+
+    pub const fn contents(&self) -> &Survivors {
+        &self.contents
+    }
+
+    pub fn update(&mut self, host: &dyn Host, executor: &Executor) {
+        let survivors = executor.survivors();
+        if survivors == self.contents {
+            return;
+        }
+        match write(host, &survivors) {
+            Ok(()) => self.contents = survivors,
+            Err(error) => {
+                let file = path();
+                tracing::error!(%error, ?file, "cannot record the resources that would outlive the daemon; free space in /run");
+            }
+        }
+    }
+
+    /// Follows an operation on `resource`. It spares a node with many resources a look at all of them.
+    pub fn update_for(&mut self, resource: &str, host: &dyn Host, executor: &Executor) {
+        if !executor.is_described_by(&self.contents, resource) {
+            self.update(host, executor);
+        }
+    }
+}
+
 /// The parameters may be secret, as the CIB's are.
-fn write(host: &dyn Host, outdated: &OutdatedInstances) -> io::Result<()> {
-    host.replace_cib(&path(), &serde_json::to_vec(outdated)?)
-}
-
-/// Must follow the last operation of a daemon that leaves.
-pub fn store(host: &dyn Host, outdated: &OutdatedInstances) {
-    if !outdated.is_empty()
-        && let Err(error) = write(host, outdated)
-    {
-        let file = path();
-        tracing::error!(%error, ?file, "cannot record what runs with a former definition; stop that by hand");
-    }
-}
-
-/// Empties the file, because only the first successor may believe it.
-pub fn take(host: &dyn Host) -> io::Result<OutdatedInstances> {
-    if !host.exists(&path()) {
-        return Ok(OutdatedInstances::default());
-    }
-    let outdated = serde_json::from_slice(&host.read(&path(), FILE_BYTES_MAX)?)?;
-    write(host, &OutdatedInstances::default())?;
-    Ok(outdated)
+fn write(host: &dyn Host, survivors: &Survivors) -> io::Result<()> {
+    host.replace_cib(&path(), &serde_json::to_vec(survivors)?)
 }
