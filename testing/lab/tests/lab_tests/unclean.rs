@@ -143,16 +143,55 @@ fn what_a_node_in_maintenance_leaves_running_is_neither_started_again_nor_forgot
     lab.wait_until(TIMEOUT, "b", "crm -w node maintenance a");
     stop_daemon(&lab, "a", "TERM");
     lab.wait_until(TIMEOUT, "b", "lockstep status | grep -q 'it waits for what was left running on a'");
-    lab.inside("b", "test ! -e /run/db");
+    assert!(lab.expect_status("b", "crm configure rename db other", 1).contains("may be running on a"));
+    assert!(lab.expect_status("b", "crm -w resource move db b", 1).contains("db is not running on b"));
+    lab.inside("b", "crm resource clear db && test ! -e /run/db");
 
     cluster::daemon(&lab, "a", "cluster daemon");
     lab.wait_until(TIMEOUT, "b", "crm status | grep -q 'db.*Started a'");
     lab.wait_until(TIMEOUT, "b", "crm -w configure delete db");
+    for signal in ["KILL", "TERM"] {
+        stop_daemon(&lab, "a", signal);
+        cluster::daemon(&lab, "a", "cluster daemon");
+        lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'db.*ORPHANED Started a'");
+    }
+    lab.wait_until(TIMEOUT, "b", "crm -w node ready a");
+    lab.wait_until(TIMEOUT, "a", "test ! -e /run/db");
+}
+
+#[test]
+fn a_resource_that_is_removed_while_its_node_is_away_is_stopped_there() {
+    if !can_run("a_resource_that_is_removed_while_its_node_is_away_is_stopped_there") {
+        return;
+    }
+    let lab = cluster("removed-while-away", 3);
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
+    lab.wait_until(TIMEOUT, "b", "crm -w node maintenance a");
     stop_daemon(&lab, "a", "TERM");
+    lab.wait_until(TIMEOUT, "b", "crm configure delete db");
     cluster::daemon(&lab, "a", "cluster daemon");
     lab.wait_until(TIMEOUT, "b", "crm status | grep -q 'db.*ORPHANED Started a'");
     lab.wait_until(TIMEOUT, "b", "crm -w node ready a");
     lab.wait_until(TIMEOUT, "a", "test ! -e /run/db");
+}
+
+#[test]
+fn a_resource_whose_stop_has_failed_is_deleted_only_by_force() {
+    if !can_run("a_resource_whose_stop_has_failed_is_deleted_only_by_force") {
+        return;
+    }
+    let lab = cluster("stuck", 3);
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
+    // The agent cannot remove a directory.
+    lab.inside(
+        "a",
+        "crm -w resource unmanage db && rm /run/db && mkdir /run/db && crm -w resource manage db",
+    );
+    lab.wait_until(TIMEOUT, "a", "crm -w resource stop db 2>&1 | grep -q 'its stop has failed'");
+    assert!(
+        lab.expect_status("b", "crm configure delete db", 1).contains("the stop of `db` has failed on a")
+    );
+    lab.inside("b", "crm configure show db && crm --force configure delete db");
 }
 
 #[test]

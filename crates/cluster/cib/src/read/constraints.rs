@@ -86,6 +86,12 @@ impl<'a> Constraints<'a, '_> {
         let Some(tags) = self.reader.child(section, "tags") else { return };
         for tag in self.reader.children(tags, "tag") {
             let members = self.reader.children(tag, "obj_ref");
+            for id in members.iter().map(|member| member.id()) {
+                if self.reader.by_id(id).is_none() {
+                    let reason = format!("there is no resource `{id}`");
+                    self.reader.report(tag, Fault::UnknownResource, Risk::Degraded, id, reason);
+                }
+            }
             self.names.lists.entry(tag.id()).or_insert(members.into_iter().map(Element::id).collect());
         }
     }

@@ -24,6 +24,7 @@ const STATEMENTS: &[(&str, &str, &str)] = &[
     ("order o Mandatory: web web", "after itself", ""),
     ("order o Mandatory: other web symetrical=false", "did you mean symmetrical?", "other web"),
     ("order o Mandatory: gone web", "there is no resource `gone`", "web"),
+    ("tag t db gone", "there is no resource `gone`", ""),
     (
         "primitive db Dummy meta multiple-active=blok",
         "multiple-active=blok in primitive db is invalid",

@@ -196,7 +196,7 @@ pub enum Configure {
     /// Delete objects, with their members and constraints
     #[command(visible_alias = "rm")]
     Delete {
-        /// No effect: a running resource is stopped and deleted anyway
+        /// Also delete a resource whose stop has failed. One that runs is stopped and deleted in any case
         #[arg(long)]
         force: bool,
         /// The objects to delete

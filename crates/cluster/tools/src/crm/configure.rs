@@ -7,6 +7,8 @@ use std::process::Command;
 
 use cluster_cib::Element;
 use cluster_cib::crm::{self, Position};
+use cluster_manager_api::Condition;
+use cluster_model::Primitive;
 use conf::Sources;
 use jiff::ZonedDateTime;
 use tempfile::NamedTempFile;
@@ -43,7 +45,12 @@ pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
             }
             if *method == Method::Update { Edit::Update(statements) } else { Edit::Replace(statements) }
         }
-        Configure::Delete { ids, .. } => Edit::Delete(ids.clone()),
+        Configure::Delete { ids, force } => {
+            if !force && !shell.options().force {
+                refuse_if_stuck(ids)?;
+            }
+            Edit::Delete(ids.clone())
+        }
         Configure::Erase { nodes } => {
             refuse_if_running(shell, |_| nodes.is_none())?;
             Edit::Erase { nodes: nodes.is_some() }
@@ -104,14 +111,45 @@ fn monitor(resource: &str, times: &str) -> Edit {
 
 /// The cluster would stop a primitive whose id disappears.
 fn refuse_if_running(shell: &Shell, is_affected: impl Fn(&str) -> bool) -> CommandResult {
-    let snapshot = Snapshot::load()?;
-    let is_running =
-        |id: &&str| snapshot.instances(id).iter().any(|instance| !instance.running_on.is_empty());
-    let ids = snapshot.configuration().primitives().map(|primitive| primitive.id.as_str());
-    match ids.filter(|id| is_affected(id) && !shell.options().force).find(is_running) {
-        Some(id) => Err(format!("`{id}` is running: stop it first, or use `crm --force`").into()),
-        None => Ok(()),
+    if shell.options().force {
+        return Ok(());
     }
+    let snapshot = Snapshot::load()?;
+    for Primitive { id, .. } in snapshot.configuration().primitives() {
+        if !is_affected(id) {
+            continue;
+        }
+        if snapshot.instances(id).iter().any(|instance| !instance.running_on.is_empty()) {
+            return Err(format!("`{id}` is running: stop it first, or use `crm --force`").into());
+        }
+        for (node, running) in snapshot.daemon().iter().flat_map(|daemon| &daemon.detached) {
+            if running.contains(id) {
+                return Err(format!(
+                    "`{id}` may be running on {node}, which has left without stopping it: wait for that node and stop it \
+                     first, or use `crm --force`"
+                )
+                .into());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Only its constraints keep what a resource depends on from stopping or moving away under it.
+fn refuse_if_stuck(ids: &[String]) -> CommandResult {
+    let snapshot = Snapshot::load()?;
+    for Primitive { id, .. } in ids.iter().flat_map(|id| snapshot.configuration().primitives_of(id)) {
+        for (node, report) in snapshot.daemon().iter().flat_map(|daemon| &daemon.reports) {
+            if report.get(id).is_some_and(|instance| instance.condition == Condition::Stuck) {
+                return Err(format!(
+                    "the stop of `{id}` has failed on {node}: stop it by hand and run `crm resource cleanup {id}` first, \
+                     or use `crm --force`"
+                )
+                .into());
+            }
+        }
+    }
+    Ok(())
 }
 
 /// A file, or standard input for `-`.

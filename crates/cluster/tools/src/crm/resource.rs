@@ -86,8 +86,8 @@ fn targets(ids: &[String]) -> CommandResult<Vec<String>> {
 
 /// Stops resources, and restores the target roles that they and their members had.
 fn restart(ids: &[String], options: Options) -> CommandResult {
-    let active = active_primitives(&Snapshot::load()?, ids);
-    if active.is_empty() {
+    let snapshot = Snapshot::load()?;
+    if active_primitives(&snapshot, ids).is_empty() {
         crate::tool::warn(&format!(
             "nothing of {} is running, and a restart starts only what was",
             ids.join(", ")
@@ -95,9 +95,9 @@ fn restart(ids: &[String], options: Options) -> CommandResult {
     }
     let roles = FormerRoles::read(&mut manager::query()?, ids)?;
     adjust(roles.stops())?;
-    let stopped = Stop::Resources(ids).complete().map_err(|why| {
-        format!("{why}\nThe restart is incomplete, and the former target roles apply again").into()
-    });
+    let stopped = Stop::Resources(ids)
+        .complete()
+        .map_err(|why| format!("{why}\nThe restart is incomplete, and the former target roles apply again"));
     let restore = || -> CommandResult<Option<String>> {
         let Restoration { adjustments, objection } = roles.restoration(&mut manager::query()?)?;
         adjust(adjustments).map(|()| objection)
@@ -108,9 +108,14 @@ fn restart(ids: &[String], options: Options) -> CommandResult {
             ids.join(" ")
         )
     })?;
-    overruled
-        .map_or(stopped, |why| Err(why.into()))
-        .and_then(|()| if options.wait { Goal::Started.complete(&active) } else { Ok(()) })
+    overruled.map_or(stopped, Err)?;
+    if options.wait { Goal::Started.complete(&awaited_resources(&snapshot, ids)) } else { Ok(()) }
+}
+
+/// What must run after a restart or a move. The command has had no effect if nothing does.
+fn awaited_resources(before: &Snapshot, ids: &[String]) -> Vec<String> {
+    let active = active_primitives(before, ids);
+    if active.is_empty() { ids.to_vec() } else { active }
 }
 
 /// The primitives of `ids` that run. A restart or a move leaves the others stopped.
@@ -162,9 +167,9 @@ fn relocate(relocation: &Relocation, is_ban: bool, waits: bool) -> CommandResult
     let (ids, former) = (std::slice::from_ref(id), nodes_of(&snapshot, id)?);
     match (node, former.first()) {
         (Some(node), _) if is_ban => Stop::ResourcesOn(ids, node).complete(),
-        (Some(node), _) => Goal::On(node).complete(&active_primitives(&snapshot, ids)),
+        (Some(node), _) => Goal::On(node).complete(&awaited_resources(&snapshot, ids)),
         (None, Some(node)) if former.len() == 1 => {
-            Goal::AwayFrom(node).complete(&active_primitives(&snapshot, ids))
+            Goal::AwayFrom(node).complete(&awaited_resources(&snapshot, ids))
         }
         (None, _) => Ok(()),
     }
