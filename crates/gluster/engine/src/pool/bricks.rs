@@ -123,6 +123,13 @@ fn added_to_each_set(
             " Volume must not be in stopped state when replica-count needs to  be increased.",
         );
     }
+    // The leaving sets would gain bricks that the removal does not drain, and could not be committed.
+    if volume.removal().is_some() {
+        return Refusal::new(format!(
+            "A remove-brick task on volume {} is not yet committed. Commit or stop it before you raise the replica count.",
+            volume.name
+        ));
+    }
     if count != volume.subvolume_count() * (wanted - have) {
         return Refusal::new(format!(
             "Incorrect number of bricks ({count}) supplied for replica count ({wanted})."

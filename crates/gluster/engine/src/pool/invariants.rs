@@ -25,8 +25,16 @@ fn broken_rule(pool: &Pool) -> Option<&'static str> {
         ("bricks have distinct ids", all(|it| are_distinct(it.bricks.iter().map(|brick| &brick.id)))),
         ("a volume has bricks", all(|it| !it.bricks.is_empty())),
         ("bricks form whole sets", all(|it| it.bricks.len().is_multiple_of(it.geometry.set_size()))),
+        ("only whole sets are being removed", all(removes_whole_sets)),
     ];
     rules.into_iter().find(|(_, holds)| !holds).map(|(rule, _)| rule)
+}
+
+fn removes_whole_sets(volume: &Volume) -> bool {
+    let mut sets = volume.bricks.chunks(volume.geometry.set_size());
+    sets.all(|set| {
+        set.iter().all(|brick| volume.is_decommissioned(brick) == volume.is_decommissioned(&set[0]))
+    })
 }
 
 /// Whether every brick is on a peer, and has a directory of its own.
