@@ -7,13 +7,22 @@ use std::path::{Path, PathBuf};
 
 use gluster_format::journal::{HEADER, Record, SEGMENT_BYTES, segment_name, segment_number};
 
-/// How much is read at once.
-const PAGE_BYTES: u64 = 32 << 10;
+/// How much one server reads at once, over all its bricks. Its reply is about five times as long, and must fit an RPC record.
+const SERVER_BYTES: u64 = 1 << 20;
+
+const PAGE_BYTES_MIN: u64 = 32 << 10;
+const PAGE_BYTES_MAX: u64 = 256 << 10;
 
 const NAME_BYTES_MAX: usize = 255;
 
 /// A segment's number, and an offset in it.
 pub type Position = (u64, u64);
+
+/// How much is read at once from each of a server's `bricks`. A round flushes the secondary several times and handles each
+/// name once, so large pages shorten a backlog.
+pub fn page_bytes(bricks: usize) -> u64 {
+    (SERVER_BYTES / bricks.max(1) as u64).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX)
+}
 
 /// The files of a journal.
 pub trait Segments {
@@ -92,6 +101,7 @@ pub fn gap_if_impossible(record: Record) -> Record {
 pub fn read(
     segments: &dyn Segments,
     from: Position,
+    page_bytes: u64,
     records: &mut Vec<Record>,
 ) -> io::Result<(Position, u64)> {
     let all = segments.list()?;
@@ -102,7 +112,7 @@ pub fn read(
         records.push(Record::Gap);
         return Ok(((end.0, 0), end.1));
     };
-    let bytes = segments.read(from, PAGE_BYTES)?;
+    let bytes = segments.read(from, page_bytes)?;
     let mut rest = if from.1 == 0 { bytes.strip_prefix(HEADER).unwrap_or(&[0]) } else { &bytes[..] };
     let is_damaged = loop {
         match Record::read(&mut rest) {

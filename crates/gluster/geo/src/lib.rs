@@ -38,7 +38,7 @@ pub use claim::{Claim, Objection, release};
 pub use cursors::{BrickPage, Layout, Pages, Place, UnreadSet};
 pub use error::Fault;
 pub use failover::{Completion, complete_files};
-pub use journal::Segments;
+pub use journal::{Segments, page_bytes};
 pub use mirror::Options;
 pub use replicator::{Pace, Replicator, Report, Round, Work};
 pub use source::{Cursor, Page, Source};

@@ -91,7 +91,12 @@ impl Page {
     ///
     /// # Errors
     /// If the brick's disk fails.
-    pub fn of_journal(segments: &dyn Segments, from: Option<Cursor>, now_s: u64) -> io::Result<Self> {
+    pub fn of_journal(
+        segments: &dyn Segments,
+        from: Option<Cursor>,
+        page_bytes: u64,
+        now_s: u64,
+    ) -> io::Result<Self> {
         let all = segments.list()?;
         let newest = all.last().map(|(number, _)| *number);
         let mut records = Vec::from_iter(from.is_none().then_some(Record::Gap));
@@ -99,7 +104,7 @@ impl Page {
             from.unwrap_or_else(|| Cursor { journal: (newest.unwrap_or(0), 0), ..Cursor::new(now_s) });
         next.is_current &= journal::is_of_one_run(&all, next.journal.0);
         let backlog_bytes;
-        (next.journal, backlog_bytes) = journal::read(segments, next.journal, &mut records)?;
+        (next.journal, backlog_bytes) = journal::read(segments, next.journal, page_bytes, &mut records)?;
         let read_until_s = now_s.saturating_sub(FLUSH_DELAY_S);
         Ok(Self {
             records,
@@ -120,6 +125,8 @@ pub struct Source<'a> {
     /// GlusterFS has run the session, so its mark on the brick counts.
     pub is_taken_over: bool,
     pub runs_glusterfs: bool,
+    /// From [`page_bytes`](crate::page_bytes).
+    pub page_bytes: u64,
 }
 
 fn cursor_path(brick: &Path, session: Uuid) -> PathBuf {
@@ -194,7 +201,8 @@ impl Source<'_> {
         // A brick whose disk is full or slow has records that it has not written.
         let flushed_s =
             journal::flushed_s(&directory)?.filter(|_| !self.runs_glusterfs).unwrap_or(now_s).min(now_s);
-        let mut page = Page::of_journal(&directory, from.or_else(|| self.stored_cursor()), now_s)?;
+        let mut page =
+            Page::of_journal(&directory, from.or_else(|| self.stored_cursor()), self.page_bytes, now_s)?;
         let progress =
             changelog::read(self.brick, page.next.changelog, self.runs_glusterfs, &mut page.records)?;
         page.next.changelog = progress.next;
@@ -262,7 +270,7 @@ impl Source<'_> {
         // After a new id, the mark may lie before changes that no changelog has.
         let Some(cursor) = self.stored_cursor() else { return self.mark("stime").is_none() };
         let mut records = Vec::new();
-        let rest = journal::read(&self.brick.join(DIRECTORY), cursor.journal, &mut records);
+        let rest = journal::read(&self.brick.join(DIRECTORY), cursor.journal, self.page_bytes, &mut records);
         let can_continue = changelog::history(self.brick)
             .is_none_or(|it| self.mark("stime").is_some_and(|mark| it.contains(&mark)));
         can_continue
@@ -285,6 +293,7 @@ mod tests {
             volumes: [Uuid::nil(); 2],
             is_taken_over: false,
             runs_glusterfs: false,
+            page_bytes: journal::page_bytes(1),
         }
     }
 

@@ -38,6 +38,7 @@ impl Brick {
             volumes: [Uuid::nil(); 2],
             is_taken_over: false,
             runs_glusterfs: false,
+            page_bytes: gluster_geo::page_bytes(usize::MAX),
         };
         drain(None, |cursor| source.read(cursor, NOW_S));
     }

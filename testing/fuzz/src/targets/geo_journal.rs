@@ -4,7 +4,7 @@
 use std::io;
 
 use gluster_format::journal::{HEADER, Record};
-use gluster_geo::{Cursor, Page, Segments};
+use gluster_geo::{Cursor, Page, Segments, page_bytes};
 
 /// More pages than any input has.
 const PAGES_MAX: usize = 100;
@@ -65,7 +65,8 @@ pub fn run(input: &[u8]) {
         assert_eq!(written, before[..before.len() - from.len()]);
         before = from;
     }
-    let start = Page::of_journal(&Journal { segment: HEADER.to_vec(), count: 0 }, None, 0).expect("memory");
+    let start = Page::of_journal(&Journal { segment: HEADER.to_vec(), count: 0 }, None, page_bytes(1), 0)
+        .expect("memory");
     let journal = Journal { segment: expand(input, HEADER.len()), count: 2 };
-    drain(Some(start.next), |cursor| Page::of_journal(&journal, cursor, 0));
+    drain(Some(start.next), |cursor| Page::of_journal(&journal, cursor, page_bytes(usize::MAX), 0));
 }

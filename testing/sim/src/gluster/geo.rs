@@ -149,8 +149,13 @@ impl World {
         if cursor.is_some() && place.is_to_be_stored && !(may_fail && self.rng.chance(30)) {
             stored.clone_from(&cursor);
         }
-        let mut page =
-            Page::of_journal(&server.disk, cursor.or_else(|| stored.clone()), now_s).expect("a working disk");
+        let mut page = Page::of_journal(
+            &server.disk,
+            cursor.or_else(|| stored.clone()),
+            gluster_geo::page_bytes(1),
+            now_s,
+        )
+        .expect("a working disk");
         page.next.note_stored(stored.is_some());
         page.read_until_s = server.records.flushed_s;
         let has_pending_heals = server.disk.inspect(|image| {

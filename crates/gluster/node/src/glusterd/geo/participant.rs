@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use gluster_api::geo::{Progress, Session, SessionOrigin};
 use gluster_api::{Brick, Implementation, Refusal, Volume};
 use gluster_engine::pool::Pool;
-use gluster_geo::{BrickPage, BrickStamp, Pages, Place, Source, Stamps};
+use gluster_geo::{BrickPage, BrickStamp, Pages, Place, Source, Stamps, page_bytes};
 use observe::text::printable;
 use observe::{Subject, condition, metric};
 use serde::{Deserialize, Serialize};
@@ -167,6 +167,7 @@ impl GeoParticipant {
             volumes: [volume.id, session.secondary_id],
             is_taken_over: session.origin == SessionOrigin::TakenOver,
             runs_glusterfs: running == Some(Implementation::GlusterFs),
+            page_bytes: page_bytes(volume.bricks.iter().filter(|other| other.server == brick.server).count()),
         }
     }
 
