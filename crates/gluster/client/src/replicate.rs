@@ -38,7 +38,7 @@ use crate::transport::Transport;
 
 pub(crate) use changelog::TransactionType;
 pub(crate) use heal::{ANONYMOUS_INODE_DIR_PREFIX, Absence};
-pub use heal::{HealEntry, HealStatus, Resolution, ResolveError};
+pub use heal::{HealEntry, HealStatus, LosingDirectory, Resolution, ResolveError};
 pub(crate) use lock::{HeldLocks, Lock};
 pub(crate) use lookup::{Loc, LookupResult};
 pub(crate) use replies::Replies;

@@ -40,7 +40,7 @@ use write_delegations::WriteDelegations;
 
 pub use activity::LogicalTime;
 pub use cache::CachedDirEntry;
-pub(crate) use names::is_plain_name;
+pub(crate) use names::{NAME_BYTES_MAX, is_plain_name};
 pub(crate) use write_delegations::{PinnedFile, delegation_request};
 
 /// The limit on requests that the client has answered locally under a lease and holds back for its next call

@@ -413,6 +413,79 @@ fn an_empty_replica_resolves_no_split_brain() {
     assert_eq!(lab.inside("a", "cat /bricks/?/f"), "second\n".repeat(3));
 }
 
+/// Runs `script` in a mount of `v` while the bricks with these last digits are down, and starts them again.
+fn without_bricks(lab: &TestLab, digits: &str, script: &str) {
+    lab.inside("a", &format!("pkill -9 -f '[g]lusterfsd.*bricks-[{digits}]'; sleep 1"));
+    lab.inside("a", &format!("set -e; mount -t glusterfs a:/v /v; cd /v; {script}; cd /; umount /v"));
+    gluster(lab, "a", "volume start v force");
+}
+
+#[test]
+fn a_directory_that_loses_its_name_in_a_split_brain_is_kept() {
+    if !can_run("a_directory_that_loses_its_name_in_a_split_brain_is_kept") {
+        return;
+    }
+    let lab = servers("losing-directory", &["a"]);
+    gluster(&lab, "a", "volume create v replica 2 a:/bricks/0 a:/bricks/1 a:/bricks/2 a:/bricks/3 force");
+    gluster(&lab, "a", "volume heal v disable");
+    gluster(&lab, "a", "volume start v");
+    lab.inside(
+        "a",
+        "mount -t glusterfs a:/v /v && mkdir /v/inbox && echo old > /v/inbox/report && umount /v",
+    );
+    let fill = |side: &str| {
+        format!("mkdir -p d/sub; for n in 1 2 3 4; do echo {side} > d/sub/{side}$n; done; echo {side} > f")
+    };
+    without_bricks(&lab, "02", &format!("{}; mv inbox/report d", fill("b")));
+    without_bricks(&lab, "13", &fill("a"));
+    gluster(&lab, "a", "volume heal v enable");
+
+    let resolve = |words: &str| lab.ssh("a", &format!("gluster volume heal v split-brain {words}"));
+    for refused in ["bigger-file /f", "source-brick a:/bricks/0"] {
+        assert_ne!(resolve(refused).status, 0, "{refused}");
+    }
+    let output = resolve("latest-mtime /").text();
+    assert!(output.contains("\n  d\n  f"), "{output}");
+    assert_eq!(resolve("latest-mtime /f").status, 0);
+    let output = resolve("source-brick a:/bricks/0 /d");
+    assert_eq!(output.status, 0, "{}", output.text());
+    assert!(output.text().contains("is kept as /d.split-brain-"), "{}", output.text());
+
+    lab.wait_until(
+        TIMEOUT,
+        "a",
+        "gluster volume heal v && ! gluster volume heal v info | grep 'entries: [^0]'",
+    );
+    lab.inside("a", "cd /bricks && diff -r -x '.glusterfs*' 0 1 && diff -r -x '.glusterfs*' 2 3");
+    let files = lab.inside(
+        "a",
+        "mount -t glusterfs a:/v /v && cd /v && grep -r . | sed 's/-[0-9a-f]*\\//\\//' | LC_ALL=C sort",
+    );
+    let mut expected = vec!["d.split-brain/report:old".to_owned()];
+    expected.extend((1..=4).map(|number| format!("d.split-brain/sub/b{number}:b")));
+    expected.extend((1..=4).map(|number| format!("d/sub/a{number}:a")));
+    expected.push("f:a".to_owned());
+    assert_eq!(files.lines().collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn resolving_a_sharded_file_says_that_it_covers_the_first_block() {
+    if !can_run("resolving_a_sharded_file_says_that_it_covers_the_first_block") {
+        return;
+    }
+    let lab = servers("sharded-split", &["a"]);
+    gluster(&lab, "a", "volume create v replica 2 a:/bricks/0 a:/bricks/1 force");
+    gluster(&lab, "a", "volume set v features.shard on");
+    gluster(&lab, "a", "volume heal v disable");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && echo 0 > /v/f && umount /v");
+    without_bricks(&lab, "0", "echo 1 | dd of=f conv=notrunc,fsync");
+    without_bricks(&lab, "1", "echo 2 | dd of=f conv=notrunc,fsync");
+    let output = gluster(&lab, "a", "volume heal v split-brain source-brick a:/bricks/1 /f");
+    assert!(output.contains("Healed the first block of /f"), "{output}");
+    assert_eq!(lab.inside("a", "cat /bricks/?/f"), "1\n1\n");
+}
+
 fn uuid(lab: &TestLab, server: &str) -> String {
     lab.inside(server, "sed -n 's/^UUID=//p' /var/lib/glusterd/glusterd.info").trim().to_owned()
 }

@@ -14,6 +14,7 @@ mod entries;
 mod evidence;
 mod info;
 mod job;
+mod losing_directories;
 
 mod metadata;
 mod moved;
@@ -53,6 +54,7 @@ use copies::{BrickCopy, differ};
 pub(crate) use gluster_format::brick::ANONYMOUS_INODE_DIR_PREFIX;
 pub use info::{HealEntry, HealStatus};
 use job::{HealJob, blamed};
+pub use losing_directories::LosingDirectory;
 pub(crate) use new_replicas::Absence;
 use options::HealOptions;
 pub use split_brain::{Resolution, ResolveError};

@@ -8,7 +8,7 @@ use gluster_format::{Gfid, ROOT, brick};
 
 const NAME_BYTES: usize = 80;
 
-const NAME_BYTES_MAX: usize = 255;
+pub const NAME_BYTES_MAX: usize = 255;
 
 /// Whether a brick treats a name like any other.
 pub(crate) fn is_plain_name(directory: &Gfid, name: &[u8]) -> bool {

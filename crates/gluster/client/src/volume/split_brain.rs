@@ -1,13 +1,18 @@
 //! The commands of `gluster volume heal VOLNAME split-brain`, and the mount's virtual xattrs `replica.*`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use gluster_format::Gfid;
+use gluster_format::iatt::Iatt;
+use uuid::Uuid;
 
 use super::holders_of;
 use crate::inode::{DIRECTORY, Inode};
-use crate::replicate::{Loc, Replicate, Resolution, ResolveError};
+use crate::replicate::{Loc, LosingDirectory, Replicate, Resolution, ResolveError};
+use crate::session::NAME_BYTES_MAX;
 use crate::subvolume::Subvolume;
 use crate::{Errno, Result};
 
@@ -17,6 +22,9 @@ const STATUS: &[u8] = b"replica.split-brain-status";
 const CHOICE: &[u8] = b"replica.split-brain-choice";
 const CHOICE_TIMEOUT: &[u8] = b"replica.split-brain-choice-timeout";
 const FINALIZE: &[u8] = b"replica.split-brain-heal-finalize";
+
+/// How many disputed names of a directory each replica set reports.
+const NAMES_SHOWN_MAX: usize = 20;
 
 /// The file argument of a split-brain command.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +53,28 @@ fn combined(outcomes: Vec<Result<(), ResolveError>>) -> Result<(), ResolveError>
         Err(_) => 3,
     };
     outcomes.into_iter().max_by_key(rank).unwrap_or(Err(ResolveError::NotSplit))
+}
+
+/// All replica sets must give a directory's name to the same inode, so the latest of their choices counts.
+async fn winner_of(
+    disputes: &[(&Arc<Replicate>, Gfid)],
+    name: &[u8],
+    by: Resolution<'_>,
+) -> Result<Gfid, ResolveError> {
+    let mut choices = Vec::new();
+    for (subvolume, directory) in disputes {
+        choices.push(subvolume.split_brain().winner_of(*directory, name, by).await);
+    }
+    if let Some(latest) = choices.iter().flatten().max_by_key(|choice| (choice.mtime, choice.mtime_nsec)) {
+        return Ok(latest.gfid);
+    }
+    combined(choices.into_iter().map(|choice| choice.map(drop)).collect()).and(Err(ResolveError::NotSplit))
+}
+
+/// `NAME.split-brain-` and the beginning of the gfid. A long name is shortened.
+fn kept_name(name: &[u8], gfid: Gfid) -> Vec<u8> {
+    let suffix = format!(".split-brain-{:08x}", Uuid::from_bytes(gfid).as_fields().0);
+    [&name[..name.len().min(NAME_BYTES_MAX - suffix.len())], suffix.as_bytes()].concat()
 }
 
 /// Inspects and resolves split-brains. A dispersed volume has none.
@@ -83,22 +113,99 @@ impl<'v> SplitBrainAdmin<'v> {
         combined(outcomes)
     }
 
-    /// Resolves the gfid or type split-brain of `name` in the directory at path `parent`.
+    /// The gfid of `file` if it is sharded. Its further blocks are healed, and resolved, by themselves.
+    pub async fn sharded_gfid(self, file: FileName<'_>) -> Option<Gfid> {
+        for subvolume in self.replica_sets() {
+            if let Ok((gfid, _)) = file.identify(subvolume).await
+                && subvolume.split_brain().is_sharded(gfid).await
+            {
+                return Some(gfid);
+            }
+        }
+        None
+    }
+
+    /// Some of the names in `directory` that are in gfid or type split-brain.
+    pub async fn disputed_names(self, directory: FileName<'_>) -> BTreeSet<Vec<u8>> {
+        let mut names = BTreeSet::new();
+        for subvolume in self.replica_sets() {
+            if let Ok((gfid, _)) = directory.identify(subvolume).await {
+                names.extend(
+                    subvolume.split_brain().disputed_names(gfid, NAMES_SHOWN_MAX).await.unwrap_or_default(),
+                );
+            }
+        }
+        names
+    }
+
+    /// Resolves the gfid or type split-brain of `name` in the directory at path `parent`. A directory that loses the name
+    /// stays in `parent` under another, which is passed to `on_kept`.
     pub async fn resolve_name(
         self,
         parent: &[u8],
         name: &[u8],
         by: Resolution<'_>,
+        on_kept: impl FnMut(&[u8]),
     ) -> Result<(), ResolveError> {
+        let disputes = self.disputes(parent, name).await;
+        let Some(&(_, directory)) = disputes.first() else { return Err(ResolveError::NotSplit) };
+        let mut directories = BTreeMap::new();
+        for subvolume in self.replica_sets() {
+            for found in subvolume.split_brain().directories_named(directory, name).await? {
+                directories.insert(found.gfid, found);
+            }
+        }
         let mut outcomes = Vec::new();
+        if !directories.is_empty() {
+            let winner = winner_of(&disputes, name, by).await?;
+            directories.remove(&winner);
+            if self.keep(directories.into_values(), (directory, name), winner, on_kept).await? {
+                outcomes.push(Ok(()));
+            }
+        }
+        for (subvolume, directory) in self.disputes(parent, name).await {
+            outcomes.push(subvolume.split_brain().resolve_name(directory, name, by).await);
+        }
+        combined(outcomes)
+    }
+
+    /// The replica sets whose bricks disagree about a name, each with the gfid of the directory at path `parent`.
+    async fn disputes(self, parent: &[u8], name: &[u8]) -> Vec<(&'v Arc<Replicate>, Gfid)> {
+        let mut disputes = Vec::new();
         for subvolume in self.replica_sets() {
             if let Ok((directory, _)) = subvolume.split_brain().identify_path(parent).await
                 && subvolume.split_brain().identify(Loc::Name(directory, name)).await == Err(Errno::IO)
             {
-                outcomes.push(subvolume.split_brain().resolve_name(directory, name, by).await);
+                disputes.push((subvolume, directory));
             }
         }
-        combined(outcomes)
+        disputes
+    }
+
+    /// Moves directories out of the way of `winner`, on all replica sets alike. Returns whether any has moved.
+    async fn keep(
+        self,
+        losers: impl Iterator<Item = Iatt>,
+        (parent, name): (Gfid, &[u8]),
+        winner: Gfid,
+        mut on_kept: impl FnMut(&[u8]),
+    ) -> Result<bool> {
+        let mut has_kept = false;
+        for attributes in losers {
+            let kept_name = &kept_name(name, attributes.gfid);
+            let loser = LosingDirectory { attributes: &attributes, parent, name, kept_name, winner };
+            let named =
+                join_all(self.replica_sets().map(|set| set.split_brain().has_other_name(loser))).await;
+            if named.contains(&true) {
+                continue;
+            }
+            for subvolume in self.replica_sets() {
+                subvolume.split_brain().keep(loser).await?;
+            }
+            on_kept(kept_name);
+            has_kept = true;
+        }
+        Ok(has_kept)
     }
 
     fn replicated_holders(self, inode: &Inode) -> Vec<&'v Replicate> {

@@ -34,7 +34,14 @@ pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Fai
         block_on(volume.split_brain().names_directory(FileName::Path(parent))).map_err(|errno| {
             Failure::plain(format!("Lookup failed on {}:{}", directory.display(), strerror(errno)))
         })?;
-        match block_on(volume.split_brain().resolve_name(parent, name.as_bytes(), by)) {
+        let report_kept = |kept: &[u8]| {
+            let kept = directory.join(OsStr::from_bytes(kept));
+            print_line(format!(
+                "The other directory is kept as {}. Move what you need out of it, and remove it.",
+                kept.display()
+            ));
+        };
+        match block_on(volume.split_brain().resolve_name(parent, name.as_bytes(), by, report_kept)) {
             Ok(()) => {
                 print_line(format!("GFID split-brain resolved for file {shown}"));
                 return Ok(());
@@ -43,9 +50,8 @@ pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Fai
             Err(ResolveError::Failed(errno)) => return Err(lookup_failed(&shown, errno)),
             Err(why) => {
                 print_line(lookup_failed(&shown, Errno::IO).1);
-                // Upstream exits with 0 here, and its tests rely on this being the last line.
-                print_line(format!("{why} for file {shown}"));
-                return Ok(());
+                // Upstream's tests rely on this being the last line.
+                return Err(Failure::plain(format!("{why} for file {shown}")));
             }
         }
     }
@@ -67,11 +73,33 @@ fn inode(volume: &Volume, file: FileName<'_>, shown: &str, by: Resolution<'_>) -
         _ => {}
     }
     block_on(volume.split_brain().resolve(file, by)).map_err(|why| match why {
+        ResolveError::Failed(errno) if is_directory => unmerged(volume, file, shown, errno),
         ResolveError::Failed(errno) => Failure(errno, format!("Healing {shown} failed:{}.", strerror(errno))),
         why => Failure::plain(format!("Healing {shown} failed: {why}.")),
     })?;
-    print_line(format!("Healed {shown}."));
+    match block_on(volume.split_brain().sharded_gfid(file)).map(Uuid::from_bytes) {
+        None => print_line(format!("Healed {shown}.")),
+        Some(gfid) => print_line(format!(
+            "Healed the first block of {shown}, which is sharded.\n\
+             Resolve each /.shard/{gfid}.N that `heal info` shows in split-brain from the same side. A block that only one side \
+             has changed comes from that side, so the file can hold writes of both: check its contents."
+        )),
+    }
     Ok(())
+}
+
+/// A directory cannot be merged while names in it belong to different files.
+fn unmerged(volume: &Volume, directory: FileName<'_>, shown: &str, errno: Errno) -> Failure {
+    let mut message = format!("Healing {shown} failed:{}.", strerror(errno));
+    let names = block_on(volume.split_brain().disputed_names(directory));
+    if !names.is_empty() {
+        message +=
+            "\nThese names in it belong to different files on the bricks. Resolve each by its own path:";
+    }
+    for name in names {
+        message += &format!("\n  {}", String::from_utf8_lossy(&name));
+    }
+    Failure(errno, message)
 }
 
 /// Resolves the split-brain of every file in `brick`'s heal index, using that brick as the source
@@ -83,13 +111,17 @@ pub fn all(volume: &Volume, brick: &Brick) -> Result<(), Failure> {
     }))
     .map_err(|errno| Failure(errno, format!("Status: {}\nNumber of healed entries: -\n", strerror(errno))))?;
     let mut healed = 0;
-    for gfid in split {
+    for &gfid in &split {
         let shown = format!("gfid:{}", Uuid::from_bytes(gfid));
         match inode(volume, FileName::Gfid(gfid), &shown, Resolution::SourceBrick(&brick.child)) {
             Ok(()) => healed += 1,
             Err(Failure(_, message)) => print_line(message),
         }
     }
-    print_line(format!("Status: Connected\nNumber of healed entries: {healed}\n"));
+    let summary = format!("Status: Connected\nNumber of healed entries: {healed}\n");
+    if healed < split.len() {
+        return Err(Failure::plain(summary));
+    }
+    print_line(summary);
     Ok(())
 }

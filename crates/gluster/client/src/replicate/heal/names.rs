@@ -131,7 +131,7 @@ impl NameHeal<'_> {
     }
 
     /// The inode that wins a vote, if any has a claim. Reports a split-brain.
-    async fn elect(
+    pub(super) async fn elect(
         self,
         vote: &Vote,
         claims: &[Claim<'_>],

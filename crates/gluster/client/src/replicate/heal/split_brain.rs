@@ -12,6 +12,7 @@ use super::{ALL_KINDS, BrickCopy, HealJob, HealOutcome, SplitBrainResolver};
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE};
 use crate::replicate::{Loc, TransactionType};
+use crate::shard_names::BLOCK_SIZE;
 use crate::{Errno, Result};
 
 /// The delay between attempts to take the self-heal lock.
@@ -257,6 +258,33 @@ impl SplitBrainResolver<'_> {
             found = self.identify(Loc::Name(found.0, name)).await?;
         }
         Ok(found)
+    }
+
+    /// The first `count` names in a directory that belong to different inodes on the bricks.
+    pub async fn disputed_names(self, directory: Gfid, count: usize) -> Result<Vec<Vec<u8>>> {
+        let mut disputed = Vec::new();
+        // Of two bricks that disagree about a name, both have it.
+        for brick in self.set.up().iter().skip(1) {
+            let mut list = self.set.brick(brick).open_directory(directory).await?;
+            while disputed.len() < count
+                && let Some(names) = list.next_names().await?
+            {
+                for name in names {
+                    let is_disputed = self.identify(Loc::Name(directory, &name)).await == Err(Errno::IO);
+                    if is_disputed && !disputed.contains(&name) {
+                        disputed.push(name);
+                    }
+                }
+            }
+        }
+        disputed.truncate(count);
+        Ok(disputed)
+    }
+
+    /// Whether some brick has the file as the first block of a sharded one.
+    pub async fn is_sharded(self, gfid: Gfid) -> bool {
+        let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
+        copies.iter().flatten().any(|copy| copy.xattrs.contains_key(BLOCK_SIZE.as_bytes()))
     }
 
     /// Resolves a name that has different gfids or types on the bricks, and heals the inode that keeps it.

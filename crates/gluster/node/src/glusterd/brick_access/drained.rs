@@ -26,8 +26,9 @@ impl BrickAccess {
         match first_file(Path::new(path)).map_err(unreadable)? {
             None => Ok(()),
             Some(file) => Refusal::new(format!(
-                "{} has not been migrated; see {name}-rebalance.log. Stop and start the remove-brick again, or use 'force' \
-                 option to give up the files that are left",
+                "{} has not been migrated; see {name}-rebalance.log. Stop and start the remove-brick again. A file that was put \
+                 directly on the brick has to be moved off it, and copied in through a mount. Or use 'force' option to give up the \
+                 files that are left",
                 file.display()
             )),
         }

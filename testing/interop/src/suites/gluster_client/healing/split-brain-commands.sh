@@ -10,8 +10,10 @@ without 0 'for f in $data names/{bigger,latest,source}; do echo second >$f; done
     chmod 750 mode both dir'
 heal info summary
 heal split-brain bigger-file /names/bigger
-heal split-brain bigger-file /names/same
-heal split-brain latest-mtime /names/same
+# The original exits with 0 although it has resolved nothing.
+refusal=$([ $client = GlusterFs ] && echo 0 || echo 1)
+heal split-brain bigger-file /names/same | sed "s/^status $refusal\$/refused/"
+heal split-brain latest-mtime /names/same | sed "s/^status $refusal\$/refused/"
 heal split-brain latest-mtime /names/latest
 heal split-brain source-brick $host:/srv/b1 /names/source
 start_daemon
