@@ -107,7 +107,8 @@ impl Layout {
 
     /// The serial number of the last stamp that each set has seen, if its cursors have one.
     pub(crate) fn serials(&self, pages: &Pages) -> Vec<u64> {
-        let newest = |set| self.data_pages(set, pages).iter().filter_map(|page| page.next.serial).max();
+        let of_page = |page: &Page| page.next.stored_serial.max(page.next.serial);
+        let newest = |set| self.data_pages(set, pages).into_iter().filter_map(of_page).max();
         self.sets().filter_map(newest).collect()
     }
 
@@ -286,6 +287,10 @@ mod tests {
         assert_eq!(surviving_serial(vec![Err(String::new()), steady]), Some(5), "its cursor may lag");
 
         let triple = Layout { bricks: 3, set_size: 3, ..layout.clone() };
+        let mut unhealed = stale.clone();
+        unhealed.page.next.stored_serial = Some(9);
+        let serials = triple.serials(&vec![Ok(unhealed), Ok(stale.clone()), Err(String::new())]);
+        assert_eq!(serials, [9], "a pending heal is no restore");
         let has_fallen_back = |pages: Pages| {
             let is_majority = |_, bricks: &[bool]| bricks.iter().filter(|is_in| **is_in).count() >= 2;
             triple.remnants(&pages)[0].has_fallen_back(9, is_majority)

@@ -402,6 +402,7 @@ impl Replicator {
             let mut cursor = self.cursor_after(&read.page, is_synced.then_some(read.page.read_until_s));
             cursor.is_current = is_current;
             cursor.was_down = !read.is_running || unhealed.contains(&position);
+            cursor.stored_serial = self.stamper.serial().or(cursor.stored_serial);
             if !cursor.was_down {
                 cursor.serial = self.stamper.serial().or(cursor.serial);
             }

@@ -43,6 +43,9 @@ pub struct Cursor {
     /// The serial number of a stamp that all subvolumes of the secondary have stored.
     #[serde(default)]
     pub(crate) serial: Option<u64>,
+    /// Like `serial`, but it advances while the brick `was_down` too, so that only a restore or a lost server holds it back.
+    #[serde(default)]
+    pub(crate) stored_serial: Option<u64>,
     /// The brick did not run in the last round, or has not been healed since, so `serial` is that of the last changes that it has.
     #[serde(default)]
     pub(crate) was_down: bool,

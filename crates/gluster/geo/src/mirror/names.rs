@@ -334,6 +334,11 @@ impl Mirror<'_> {
         if wanted == present || meanings.is_private() {
             return Ok(());
         }
+        if self.origin == Origin::Crawl && present.is_some() {
+            // A record that has yet to be read may explain the difference, and the inode would be kept for want of it.
+            self.outcome.borrow_mut().findings.extras.insert((parent.primary.gfid, name.to_vec()));
+            return Err(Errno::AGAIN).during(Step::Replace);
+        }
         if wanted.is_some() && present.is_some() && !meanings.has_directory() {
             // The name has changed since it was examined. The next attempt makes it a replacement.
             return Err(Errno::AGAIN).during(Step::Replace);
