@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use gluster_format::brick::ASKS_PRESENCE;
 use gluster_format::fop::{Effect, Footprint, Request};
 use gluster_format::lease::{Grant, Statement};
 use gluster_format::{Gfid, quota};
@@ -55,9 +56,11 @@ pub struct Leases {
     recorded_mounts: Mutex<BTreeSet<u64>>,
 }
 
-/// Such a request must not wait for a holder, which may itself be waiting for its answer. It shows nothing to applications.
-fn is_from_quotad(request: &Request<'_>) -> bool {
-    matches!(request, Request::Lookup(lookup) if lookup.name.is_empty() && lookup.xdata.contains(quota::SIZE))
+/// The lookups of quotad, and of a client that deletes shards. They must not wait for a holder, which may itself be waiting
+/// for their senders, and they show nothing to applications.
+fn is_bookkeeping(request: &Request<'_>) -> bool {
+    let Request::Lookup(lookup) = request else { return false };
+    lookup.name.is_empty() && (lookup.xdata.contains(quota::SIZE) || lookup.xdata.contains(ASKS_PRESENCE))
 }
 
 impl Leases {
@@ -213,7 +216,7 @@ impl Leases {
             return None;
         }
         let inodes = match incoming.request {
-            request if is_from_quotad(request) => return None,
+            request if is_bookkeeping(request) => return None,
             Request::ReadDir(listing) | Request::ReadDirP(listing) => vec![listing.gfid],
             request => {
                 let reach = request.footprint().filter(|reach| reach.effect == Effect::Inspects)?;

@@ -37,6 +37,10 @@ pub const HAS_OVERWRITER: &str = "lockstep.has-overwriter";
 /// open. Clients keep the shards of such a file.
 pub const UNLINKED_LOOKUP: &str = "unlinked-lookup";
 
+/// The xdata key of a LOOKUP that asks only whether a file exists, has a name or is open. Lockstep's bricks answer it
+/// without waiting for a mount's buffered writes.
+pub const ASKS_PRESENCE: &str = "lockstep.asks-presence";
+
 /// `GLUSTERFS_OPEN_FD_COUNT`: the xdata key that asks how often a file is open on a brick.
 pub const OPEN_COUNT: &str = "glusterfs.open-fd-count";
 

@@ -136,7 +136,7 @@ impl Leases {
             table.has_other_writers(incoming.call.client.id).then_some(())?;
         }
         let inodes: Vec<Gfid> = match incoming.request {
-            request if super::is_from_quotad(request) => return None,
+            request if super::is_bookkeeping(request) => return None,
             Request::Fsync(it) | Request::FsyncDir(it) => vec![it.gfid],
             Request::ReadDir(it) | Request::ReadDirP(it) => vec![it.gfid],
             Request::OpenDir(it) => vec![it.gfid],

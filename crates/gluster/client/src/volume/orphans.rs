@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
-use gluster_format::brick::{OPEN_COUNT, UNLINKED_LOOKUP};
+use gluster_format::brick::{ASKS_PRESENCE, OPEN_COUNT, UNLINKED_LOOKUP};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Link, Lookup, PrePost, Reply, Request, Unlink};
 use gluster_format::rpc::Caller;
@@ -19,7 +19,8 @@ use crate::{Errno, RawReply, Result};
 
 /// The bricks that have the file, if every brick has replied and none has it open or under a name.
 async fn orphans_on(subvolume: &Subvolume, gfid: Gfid) -> BrickSet {
-    let xdata: Dict<'_> = Dict::from_iter([(OPEN_COUNT.as_bytes(), Value::Uint(4))]);
+    let xdata: Dict<'_> =
+        Dict::from_iter([OPEN_COUNT, ASKS_PRESENCE].map(|key| (key.as_bytes(), Value::Uint(4))));
     let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });
     let all = BrickSet::first(subvolume.member_count());
     let replies = subvolume.call(all, &Caller::default(), &[], request).await;
@@ -111,7 +112,7 @@ pub(crate) enum Presence {
 
 async fn presence_on(subvolume: &Subvolume, gfid: Gfid) -> Result<Presence> {
     let xdata: Dict<'_> =
-        Dict::from_iter([UNLINKED_LOOKUP, LINK].map(|key| (key.as_bytes(), Value::Uint(1))));
+        Dict::from_iter([UNLINKED_LOOKUP, LINK, ASKS_PRESENCE].map(|key| (key.as_bytes(), Value::Uint(1))));
     let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });
     let all = BrickSet::first(subvolume.member_count());
     let replies = subvolume.call(all, &Caller::default(), &[], request).await;
