@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use crate::disk::{Activity, Disk, DiskError};
-use crate::format::{Message, seconds};
+use os::clock::boottime;
+
+use crate::disk::{Activity, Disk, DiskError, Slot};
+use crate::format::{Header, Mailbox, Message, seconds};
 use crate::obstacle::command;
 use crate::settings::Settings;
 
@@ -98,6 +100,7 @@ pub fn send(settings: &Settings, node: &str, message: Message) -> Result<(), Str
     on_majority(settings, move |disk| {
         let header = disk.header()?;
         let slot = disk.find(&header, &node)?;
+        make_way(disk, &header, &slot, message)?;
         disk.post(&slot, message, &sender)?;
         // The recipient clears the other messages.
         let is_kept = !matches!(message, Message::Test | Message::Exit);
@@ -110,8 +113,29 @@ pub fn send(settings: &Settings, node: &str, message: Message) -> Result<(), Str
                 return Err(DiskError::MessageErased);
             }
         }
-        Ok(())
+        if message.is_fatal() { check_not_withdrawn(disk.mailbox(&slot)?) } else { Ok(()) }
     })
+}
+
+/// Keeps a test and a fatal message apart. A test would erase the other, and so would the recipient's answer to it.
+fn make_way(disk: &Disk<'_>, header: &Header, slot: &Slot, message: Message) -> Result<(), DiskError> {
+    if message == Message::Test && slot.mailbox.message.is_some_and(Message::is_fatal) {
+        return Err(DiskError::Pending(slot.mailbox.sender.clone()));
+    }
+    // A node that runs has answered after two of its pauses.
+    let deadline = boottime() + seconds(header.timeouts.pause_s().max(1)) * 2;
+    while message.is_fatal() && disk.mailbox(slot)?.message == Some(Message::Test) && boottime() < deadline {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+/// A node that starts clears its mailbox without giving a sender.
+fn check_not_withdrawn(mailbox: Mailbox) -> Result<(), DiskError> {
+    if mailbox.message.is_some_and(Message::is_fatal) || mailbox.sender.is_empty() {
+        return Ok(());
+    }
+    Err(DiskError::Withdrawn(mailbox.sender))
 }
 
 /// Sends a test message, and waits for the node to clear it.
@@ -120,6 +144,7 @@ pub fn ping(settings: &Settings, node: &str) -> Result<(), String> {
     on_majority(settings, move |disk| {
         let header = disk.header()?;
         let slot = disk.find(&header, &node)?;
+        make_way(disk, &header, &slot, Message::Test)?;
         disk.post(&slot, Message::Test, &sender)?;
         for _ in 0..=header.timeouts.msgwait_s {
             std::thread::sleep(seconds(1));

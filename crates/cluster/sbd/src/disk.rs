@@ -47,6 +47,10 @@ pub enum DiskError {
     Changed,
     #[error("it was initialized again meanwhile, which may have erased the message")]
     MessageErased,
+    #[error("{0} has fenced the node or is doing so, and a test would erase that message")]
+    Pending(String),
+    #[error("{0} has replaced the message, perhaps before the node has read it")]
+    Withdrawn(String),
     #[error("this node was fenced by {0}, and SBD_STARTMODE is clean")]
     Fenced(String),
 }
@@ -55,7 +59,7 @@ impl DiskError {
     /// Whether a message cannot have been written before this error.
     pub fn precedes_writing(&self) -> bool {
         match self {
-            Self::NotABlockDevice | Self::Header(_) | Self::NoSlot(_) => true,
+            Self::NotABlockDevice | Self::Header(_) | Self::NoSlot(_) | Self::Pending(_) => true,
             Self::Io(why) => matches!(why.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied),
             _ => false,
         }

@@ -89,6 +89,13 @@ pub fn mailbox_sector(slot: u8) -> usize {
     slot_sector(slot) + 1
 }
 
+impl Message {
+    /// Whether the recipient resets itself. Such a message stays in the mailbox until the node starts again.
+    pub const fn is_fatal(self) -> bool {
+        matches!(self, Self::Reset | Self::Off | Self::Crashdump)
+    }
+}
+
 impl Header {
     pub fn new(timeouts: Timeouts) -> Self {
         Self { minor_version: 1, uuid: Uuid::new_v4(), slots: SLOTS, timeouts }

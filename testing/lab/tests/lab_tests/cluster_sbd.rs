@@ -18,6 +18,7 @@ stop) test ! -e /run/stuck || exit 1; while test -e /run/slow; do sleep 0.2; don
 monitor) test -e /run/db || exit 7;;
 esac";
 
+const SBD: &str = "sbd -d /dev/sbd";
 const RUNS: &str = "test -e /run/db";
 const WAS_RESET: &str = "test ! -e /run/watchdog";
 const WATCH: &str = "touch /run/watchdog && sbd -p /run/sbd.pid watch";
@@ -302,6 +303,47 @@ fn disk_a_node_counts_as_fenced_only_after_msgwait() {
 }
 
 #[test]
+fn disk_a_node_that_has_left_cleanly_is_not_fenced_by_a_message() {
+    if !can_run("disk_a_node_that_has_left_cleanly_is_not_fenced_by_a_message") {
+        return;
+    }
+    let lab = prepare("sbd-left", 3, "SBD_DEVICE=/dev/sbd");
+    let _disk = SharedDisk::attach(&lab, &["a", "b", "c"], "/dev/sbd");
+    lab.inside("a", "sbd -d /dev/sbd -1 4 -2 0 -4 9 create");
+    NODES.iter().for_each(|(server, _)| start(&lab, server));
+    configure(&lab, "primitive pill stonith:external/sbd");
+    lab.wait_until(TIMEOUT, "b", RUNS);
+    lab.inside("a", "crm -w configure property maintenance-mode=true");
+    lab.inside("b", "kill $(cat /run/sbd.pid /run/cluster.pid)");
+    await_stop(&lab, "b");
+
+    lab.wait_until(TIMEOUT, "a", "crm configure property maintenance-mode=false");
+    let advised = advised_command(&lab, "a", "cluster-fencing-failed", "failed for b");
+    lab.inside("a", &format!("! {RUNS} && {advised}"));
+    lab.wait_until(TIMEOUT, "a", RUNS);
+}
+
+#[test]
+fn a_message_that_is_replaced_is_no_fencing() {
+    if !can_run("a_message_that_is_replaced_is_no_fencing") {
+        return;
+    }
+    let lab = prepare("sbd-replaced", 2, "SBD_DEVICE=/dev/sbd");
+    let _disk = SharedDisk::attach(&lab, &["a", "b"], "/dev/sbd");
+    lab.inside("a", &format!("{SBD} -1 2 -2 0 -4 5 create && {SBD} allocate b"));
+    let meanwhile = |command: &str| {
+        format!(
+            "{SBD} message b reset & until {SBD} list | grep -q reset; do sleep 0.1; done; {command}; wait $!"
+        )
+    };
+    let output = lab.expect_status("a", &meanwhile(&format!("{SBD} message b clear")), 1);
+    assert!(output.contains("a has replaced the message"), "{output}");
+    let output = lab.inside("a", &meanwhile(&format!("{SBD} ping b 2>&1; {SBD} message b test 2>&1")));
+    assert_eq!(output.matches("a test would erase").count(), 2, "{output}");
+    lab.inside("a", &format!("{SBD} list | grep reset"));
+}
+
+#[test]
 fn create_overwrites_no_file_system() {
     if !can_run("create_overwrites_no_file_system") {
         return;
@@ -330,7 +372,6 @@ fn disk_the_timeouts_change_while_the_nodes_run() {
     if !can_run("disk_the_timeouts_change_while_the_nodes_run") {
         return;
     }
-    const SBD: &str = "sbd -d /dev/sbd";
     // Quorum would hide a node that has lost its disk.
     let lab = prepare("sbd-timeouts", 2, "SBD_DEVICE=/dev/sbd\\nSBD_PACEMAKER=no");
     let _disk = SharedDisk::attach(&lab, &["a", "b"], "/dev/sbd");

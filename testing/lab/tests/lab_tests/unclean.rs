@@ -166,6 +166,12 @@ fn a_resource_that_is_removed_while_its_node_is_away_is_stopped_there() {
     }
     let lab = cluster("removed-while-away", 3);
     lab.wait_until(TIMEOUT, "a", "test -e /run/db");
+    // A transient attribute outranks the permanent one that `crm node` sets.
+    lab.inside(
+        "b",
+        "crm_attribute -N a -n maintenance -v false -l reboot && crm_standby -N c -v off -l reboot",
+    );
+    lab.inside("b", "crm -w node standby c && crm node show c | grep standby");
     lab.wait_until(TIMEOUT, "b", "crm -w node maintenance a");
     stop_daemon(&lab, "a", "TERM");
     lab.wait_until(TIMEOUT, "b", "crm configure delete db");

@@ -114,6 +114,11 @@ impl Absences {
         })
     }
 
+    /// Whether a node has left cleanly, and is not known to be off.
+    pub fn has_left(&self, node: NodeId) -> bool {
+        matches!(self.absent.get(&node), Some((_, AbsenceState::Left | AbsenceState::Detached(_))))
+    }
+
     /// For each configured node that is not a cluster member now, what is known about its departure: for
     /// example, whether it left cleanly, was fenced or just stopped answering.
     pub fn states(&self) -> AbsenceStates {

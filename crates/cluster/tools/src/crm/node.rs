@@ -19,7 +19,7 @@ pub fn run(command: &Node, options: Options) -> CommandResult {
         }
         Node::Online(nodes) => online(&or_local(&nodes.names)?),
         Node::Maintenance(nodes) => set_maintenance(&or_local(&nodes.names)?, "true"),
-        Node::Ready(nodes) => ready(&or_local(&nodes.names)?),
+        Node::Ready(nodes) => set_maintenance(&or_local(&nodes.names)?, "off"),
         Node::Attribute(attribute) => access(attribute, "--type=nodes"),
         Node::StatusAttr(attribute) => access(attribute, "--type=status"),
         Node::Utilization(attribute) => access(attribute, "--utilization"),
@@ -80,7 +80,8 @@ fn standby(words: &[String]) -> CommandResult<Vec<String>> {
     };
     let names = or_local(names)?;
     if lifetime == "forever" {
-        return adjust(names.iter().map(|node| Adjustment::Standby(node.clone(), true))).map(|()| names);
+        adjust(names.iter().map(|node| Adjustment::Standby(node.clone(), true)))?;
+        return clear_transient(&names, "standby").map(|()| names);
     }
     let snapshot = Snapshot::load()?;
     let is_online = |name: &String| {
@@ -95,11 +96,6 @@ fn standby(words: &[String]) -> CommandResult<Vec<String>> {
 fn online(names: &[String]) -> CommandResult {
     adjust(names.iter().map(|node| Adjustment::Standby(node.clone(), false)))?;
     clear_transient(names, "standby")
-}
-
-fn ready(names: &[String]) -> CommandResult {
-    set_maintenance(names, "off")?;
-    clear_transient(names, "maintenance")
 }
 
 /// A transient attribute outranks the permanent one.
@@ -119,7 +115,7 @@ fn change_transient(node: &str, attribute: &str, action: &str) -> CommandResult 
 }
 
 fn set_maintenance(names: &[String], value: &str) -> CommandResult {
-    Ok(manager::change(|cib| {
+    manager::change(|cib| {
         let nodes = &mut cib.child_mut("configuration").child_mut("nodes").children;
         for name in names {
             let node = nodes.iter_mut().find(|node| node.get("uname") == Some(name));
@@ -130,7 +126,8 @@ fn set_maintenance(names: &[String], value: &str) -> CommandResult {
             );
         }
         Ok(())
-    })?)
+    })?;
+    clear_transient(names, "maintenance")
 }
 
 /// `kind` is the option of `crm_attribute` that selects the set.

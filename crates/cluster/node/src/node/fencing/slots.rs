@@ -55,8 +55,14 @@ impl Node {
 impl State {
     /// Each device whose messages from `sender` a node is known not to read, with the reason.
     pub(super) fn unread_devices(&self, node: NodeId, sender: NodeId) -> BTreeMap<String, String> {
-        let Some(slot) = self.fencing.slots.get(&node) else { return BTreeMap::new() };
         let name = self.name_of(node);
+        if self.absences.has_left(node) {
+            let why = |id: &str| {
+                format!("{id} cannot fence {name}: it has left the cluster cleanly, and its sbd stops then")
+            };
+            return self.fencing.devices.sbd_ports(&name).map(|(id, _)| (id.to_owned(), why(id))).collect();
+        }
+        let Some(slot) = self.fencing.slots.get(&node) else { return BTreeMap::new() };
         let senders = self.fencing.slots.get(&sender).and_then(Option::as_ref);
         let unread = self.fencing.devices.sbd_ports(&name).filter_map(|(id, port)| {
             let why = match slot {
@@ -78,7 +84,9 @@ impl State {
     /// Raises each node that may run resources and does not read a device's messages.
     pub(in crate::node) fn check_slots(&self, subject: &mut Subject) {
         for (id, name) in self.names() {
-            if self.absences.incarnation(id).is_none_or(|absent| self.absences.may_be_active(absent)) {
+            let may_be_active =
+                self.absences.incarnation(id).is_none_or(|absent| self.absences.may_be_active(absent));
+            if may_be_active && !self.absences.has_left(id) {
                 for why in self.unread_devices(id, self.id()).into_values() {
                     subject.raise_for(&condition::CLUSTER_SBD_UNWATCHED, name, why);
                 }
