@@ -469,6 +469,26 @@ fn a_directory_that_loses_its_name_in_a_split_brain_is_kept() {
 }
 
 #[test]
+fn a_refused_resolution_overwrites_no_copy() {
+    if !can_run("a_refused_resolution_overwrites_no_copy") {
+        return;
+    }
+    let lab = servers("refused-resolution", &["a"]);
+    gluster(&lab, "a", "volume create v replica 2 a:/bricks/0 a:/bricks/1 force");
+    gluster(&lab, "a", "volume heal v disable");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && echo old > /v/f && umount /v");
+    without_bricks(&lab, "0", "echo short > f; chmod 600 f");
+    without_bricks(&lab, "1", "echo the longer > f; chmod 640 f");
+    for choice in ["bigger-file", "latest-mtime"] {
+        let output = lab.expect_status("a", &format!("gluster volume heal v split-brain {choice} /f"), 1);
+        assert!(output.contains("Use source-brick"), "{output}");
+    }
+    gluster(&lab, "a", "volume heal v split-brain source-brick a:/bricks/1 /f");
+    assert_eq!(lab.inside("a", "cat /bricks/?/f"), "short\nshort\n");
+}
+
+#[test]
 fn resolving_a_sharded_file_says_that_it_covers_the_first_block() {
     if !can_run("resolving_a_sharded_file_says_that_it_covers_the_first_block") {
         return;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use gluster_api::Volume;
+use gluster_api::{Brick, Volume};
 
 use super::{Change, Pool};
 
@@ -67,6 +67,14 @@ pub(super) fn check_step(before: &Pool, change: &Change, is_refused: bool, after
     );
     for volume in &after.volumes {
         let Ok(old) = before.volume(&volume.name) else { continue };
+        let has_left = |brick: &&Brick| volume.bricks.iter().all(|own| own.id != brick.id);
+        assert!(
+            !matches!(change, Change::RemoveBricks { .. })
+                || old.removal().is_none()
+                || old.bricks.iter().filter(has_left).all(|brick| old.is_decommissioned(brick)),
+            "volume {} has lost a brick to which another was being drained",
+            volume.name
+        );
         // The store and the mounts recognize a change by the version. Quota limits have a version of their own.
         assert!(
             volume.version != old.version || *old == Volume { quota: old.quota.clone(), ..volume.clone() },

@@ -74,6 +74,13 @@ pub(super) fn remove_bricks(
     if let Some(brick) = active.filter(|_| step == RemovalStep::Commit) {
         return Refusal::new(format!("Brick {brick} is not decommissioned. Use start or force option"));
     }
+    // Those bricks have received the files of the ones that are being drained.
+    if active.is_some() && volume.removal().is_some() {
+        return Refusal::new(format!(
+            "A remove-brick task for other bricks of volume {} is not yet committed. Commit or stop it first.",
+            volume.name
+        ));
+    }
     volume.bricks.retain(|brick| !ids.contains(&brick.id));
     volume.task = None;
     if let Some(replicas) = reduced_replicas {

@@ -47,7 +47,12 @@ pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Fai
                 return Ok(());
             }
             Err(ResolveError::NotSplit) => {}
-            Err(ResolveError::Failed(errno)) => return Err(lookup_failed(&shown, errno)),
+            Err(ResolveError::Failed(errno)) => {
+                if errno == Errno::IO && !matches!(by, Resolution::SourceBrick(_)) {
+                    print_line("Only source-brick chooses between files of different types.");
+                }
+                return Err(lookup_failed(&shown, errno));
+            }
             Err(why) => {
                 print_line(lookup_failed(&shown, Errno::IO).1);
                 // Upstream's tests rely on this being the last line.

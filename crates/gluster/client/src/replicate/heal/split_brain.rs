@@ -186,14 +186,18 @@ impl SplitBrainResolver<'_> {
         if counters.is_empty() {
             return Err(ResolveError::NotSplit);
         }
+        let is_by_contents = matches!(resolution, Some(Resolution::BiggerFile | Resolution::LatestMtime));
+        if counters.contains(&TransactionType::Metadata) && is_by_contents {
+            return Err(ResolveError::Metadata);
+        }
+        // All choices come before the first change, so that a refusal has no effect.
+        let mut choices = Vec::new();
         for counter in counters {
-            let is_by_contents = matches!(resolution, Some(Resolution::BiggerFile | Resolution::LatestMtime));
-            if counter == TransactionType::Metadata && is_by_contents {
-                return Err(ResolveError::Metadata);
-            }
             let mut copies: Vec<(usize, &BrickCopy)> = seen.iter().enumerate().collect();
             copies.retain(|(place, _)| counter != TransactionType::Data || !is_placeholder(&seen, *place));
-            let source = self.choose_copy(&copies, resolution)?;
+            choices.push((counter, self.choose_copy(&copies, resolution)?));
+        }
+        for (counter, source) in choices {
             // Blame the sinks before clearing the source's blame, so that no other brick ever looks like the
             // source.
             job.blame_sinks(&mut seen, counter, self.set.all().difference(BrickSet::one(source))).await?;
@@ -214,7 +218,7 @@ impl SplitBrainResolver<'_> {
     /// Resolves an inode's split-brain and heals it. A directory's entries are merged.
     pub async fn resolve(self, gfid: Gfid, resolution: Resolution<'_>) -> Result<(), ResolveError> {
         let elected = self.elect_source(&self.healer.start_job(gfid)?, Some(resolution)).await;
-        if !matches!(elected, Ok(()) | Err(ResolveError::NotSplit | ResolveError::Metadata)) {
+        if !matches!(elected, Ok(()) | Err(ResolveError::NotSplit)) {
             return elected;
         }
         // Without a split-brain the changelogs would pick the source, which may not be the one that the
@@ -222,7 +226,7 @@ impl SplitBrainResolver<'_> {
         let was_split = elected != Err(ResolveError::NotSplit) || self.status(gfid).await?.is_some();
         match (elected, self.heal_with_retry(gfid, [was_split, was_split, true]).await) {
             (Ok(()), Ok(_)) | (Err(ResolveError::NotSplit), Ok(HealOutcome::Done { .. })) => Ok(()),
-            (Err(why), Ok(_)) | (Err(why @ ResolveError::Metadata), _) => Err(why),
+            (Err(why), Ok(_)) => Err(why),
             (_, Err(errno)) => Err(errno.into()),
         }
     }

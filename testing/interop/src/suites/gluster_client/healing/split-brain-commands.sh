@@ -21,12 +21,14 @@ await nudged eval '! bricks names names/{same,bigger,latest,source} | grep trust
 stop_daemon
 infos $data same mode dir
 bricks
-for file in /bigger /bigger /same /mode /both /dir /fine /missing /missing/f relative; do heal split-brain bigger-file $file; done
+for file in /bigger /bigger /same /mode /dir /fine /missing /missing/f relative; do heal split-brain bigger-file $file; done
 for file in /latest /mode /dir; do heal split-brain latest-mtime $file; done
 gfid=$(python3 -c 'import os, uuid; print(uuid.UUID(bytes=os.getxattr("/srv/b0/by-gfid", "trusted.gfid")))')
 for file in /source /mode /dir /fine gfid:$gfid; do heal split-brain source-brick $host:/srv/b1 $file; done
 heal split-brain source-brick $host:/srv/nowhere /rest1
 bricks
+# The original overwrites the smaller copy before it refuses. The bricks agree again once the last command has done that too.
+heal split-brain bigger-file /both
 lose 1
 heal split-brain bigger-file /rest1
 revive
