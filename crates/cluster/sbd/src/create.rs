@@ -122,12 +122,13 @@ fn initialize(
 ) -> Result<Created, DiskError> {
     // The device may not have answered the first check.
     disk.check_unused()?;
-    let header = Header::new(timeouts);
     let former = if is_in_use { disk.header().ok() } else { None };
     let Some(former) = former else {
+        let header = Header::new(timeouts);
         disk.create(&header)?;
         return Ok(Created { header, absent: Vec::new(), has_restored_slots: false });
     };
+    let header = former.successor(timeouts);
     let slots = disk.slots(&former)?;
     disk.create(&header)?;
     let timeout = seconds(former.timeouts.loop_s) * 2 + io_timeout;

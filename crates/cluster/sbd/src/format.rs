@@ -101,6 +101,18 @@ impl Header {
         Self { minor_version: 1, uuid: Uuid::new_v4(), slots: SLOTS, timeouts }
     }
 
+    /// A header for a disk in use. Its UUID differs, so that readers notice it, but has the same [`Self::disk_id`].
+    pub fn successor(&self, timeouts: Timeouts) -> Self {
+        let (_, serial) = Uuid::new_v4().as_u64_pair();
+        let uuid = self.disk_id().map_or_else(Uuid::new_v4, |id| Uuid::from_u64_pair(id, serial));
+        Self { uuid, ..Self::new(timeouts) }
+    }
+
+    /// The first half of the UUID. Headers of version 2.0 have none.
+    pub fn disk_id(&self) -> Option<u64> {
+        (self.minor_version > 0).then(|| self.uuid.as_u64_pair().0)
+    }
+
     pub fn version(&self) -> String {
         format!("{VERSION}.{}", self.minor_version)
     }

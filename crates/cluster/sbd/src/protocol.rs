@@ -38,8 +38,8 @@ pub struct Status {
     pub resets_after: Option<Duration>,
     /// The name in this node's slots, if there are disks.
     pub slot_name: Option<String>,
-    /// The UUIDs of the first and the latest header that each disk has had. `sbd create` changes them, and nodes notice that
-    /// at different times. Release 0.3.0 does not send this.
+    /// The ids in the first and the latest header that each disk has had. `sbd create` on a node without sbd changes them, and
+    /// nodes notice that at different times. Release 0.3.0 does not send this.
     #[serde(default)]
     pub disks: BTreeSet<String>,
     /// What keeps messages from resetting this node reliably: a device, and a sentence about it.

@@ -16,7 +16,6 @@ use os::clock::boottime;
 use parking_lot::{Mutex, MutexGuard};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1};
 use tracing::level_filters::LevelFilter;
-use uuid::Uuid;
 
 use crate::background::{self, Foreground, Outcome};
 use crate::disk::DiskError;
@@ -45,8 +44,8 @@ struct State {
     resets_after: Option<Duration>,
     /// Why each device has failed since it was last read.
     failures: Vec<Option<DiskError>>,
-    /// The UUIDs of each device's first and latest header. Headers of version 2.0 have none.
-    uuids: Vec<Option<[Uuid; 2]>>,
+    /// The ids in each device's first and latest header. Headers of version 2.0 have none.
+    disk_ids: Vec<Option<[u64; 2]>>,
     is_exit_logged: bool,
 }
 
@@ -104,7 +103,7 @@ fn watch(settings: &Settings, foreground: &mut Option<Foreground>) -> Result<Exi
         timeouts: DeviceTimeouts::new(count, timeouts),
         resets_after: None,
         failures: (0..count).map(|_| None).collect(),
-        uuids: vec![None; count],
+        disk_ids: vec![None; count],
         is_exit_logged: false,
     };
     let watcher = Arc::new(Watcher { settings: settings.clone(), state: Mutex::new(state) });
@@ -209,8 +208,8 @@ impl Watcher {
     fn note_header(&self, device: usize, header: &Header) {
         let mut state = self.state();
         state.timeouts.note_header(device, header.timeouts);
-        if header.minor_version > 0 {
-            state.uuids[device].get_or_insert([header.uuid; 2])[1] = header.uuid;
+        if let Some(id) = header.disk_id() {
+            state.disk_ids[device].get_or_insert([id; 2])[1] = id;
         }
     }
 
@@ -353,7 +352,7 @@ impl Watcher {
         };
         problems.extend(gap.map(|why| ("watchdog".to_owned(), why)));
         let slot_name = has_devices.then(|| self.settings.node.clone());
-        let disks = state.uuids.iter().flatten().flatten().map(Uuid::to_string).collect();
+        let disks = state.disk_ids.iter().flatten().flatten().map(|id| format!("{id:016x}")).collect();
         Status { resets_after: timeout.filter(|_| !has_devices), slot_name, disks, problems }
     }
 }

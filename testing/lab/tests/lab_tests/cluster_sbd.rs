@@ -391,6 +391,11 @@ fn disk_the_timeouts_change_while_the_nodes_run() {
     assert!(output.contains("may have erased the message"), "{output}");
     assert_eq!(output.matches("has not taken up").count(), 1, "{output}");
     assert_eq!(lab.inside("a", &format!("{SBD} list")), slots);
+    // A node that is off is known to share the disk by the first half of its UUID.
+    let disk_id = |dump: &str| {
+        dump.lines().find_map(|line| Some(line.strip_prefix("UUID")?.trim_start()[2..20].to_owned()))
+    };
+    assert_eq!(disk_id(&lab.inside("a", &format!("{SBD} dump"))).unwrap(), disk_id(&before).unwrap());
     await_health(&lab);
 
     let output = lab.inside("a", &format!("{SBD} -1 4 -4 9 create 2>&1"));

@@ -20,7 +20,7 @@ pub type SbdSlots = BTreeMap<NodeId, Option<SbdSlot>>;
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct SbdSlot {
     name: String,
-    /// The UUIDs of the disks on which it is read, as far as they are known.
+    /// The ids of the disks on which it is read, as far as they are known.
     disks: BTreeSet<String>,
 }
 
