@@ -86,6 +86,8 @@ fn a_script_changes_levels_and_is_stored_whole_or_not_at_all() {
     cib.refuses("", &script.replace("modgroup", "modgrup"), "standard input:7");
     cib.with_input("", &script);
     assert_eq!(cib.shown("site"), "group site y x meta target-role=Stopped");
+    cib.run("configure modgroup site remove x");
+    assert!(cib.shown("x").ends_with("meta target-role=Stopped"), "{}", cib.shown("x"));
     assert_eq!(cib.shown("type:node"), "node 1: a\nnode 2: b attributes standby=on");
     cib.with_input("configure", "property batch-limit=1\ncommit\nexit\nproperty migration-limit=2\n");
     assert!(cib.shown("type:property").ends_with("batch-limit=1 migration-limit=2"));

@@ -120,7 +120,12 @@ pub fn remove_member(cib: &mut Element, id: &str, member: &str) -> Result<(), Ed
     if group.all("primitive").count() == 1 {
         return Err(EditError::LastMember { group: id.to_owned(), member: member.to_owned() });
     }
-    let primitive = group.children.remove(index);
+    let mut primitive = group.children.remove(index);
+    // A member that the group has kept stopped would start without the members that it depends on.
+    let role = group.pair("meta_attributes", "target-role");
+    if role.is_some_and(|role| role.eq_ignore_ascii_case("Stopped")) {
+        primitive.set_pair("meta_attributes", "target-role", Some("Stopped"));
+    }
     resources.children.push(primitive);
     Ok(())
 }
