@@ -42,6 +42,7 @@ mod membership;
 mod multiplexing;
 mod new_bricks;
 mod option_changes;
+mod overlap;
 mod parallel;
 mod peer_admin;
 mod peer_client;

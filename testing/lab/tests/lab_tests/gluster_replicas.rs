@@ -506,6 +506,22 @@ fn resolving_a_sharded_file_says_that_it_covers_the_first_block() {
     assert_eq!(lab.inside("a", "cat /bricks/?/f"), "1\n1\n");
 }
 
+#[test]
+fn the_status_of_a_rebalance_names_a_server_that_it_omits() {
+    if !can_run("the_status_of_a_rebalance_names_a_server_that_it_omits") {
+        return;
+    }
+    let lab = servers("omitted", &["a", "b"]);
+    gluster(&lab, "a", "peer probe b");
+    gluster(&lab, "a", "volume create v a:/bricks/1 b:/bricks/1 force");
+    gluster(&lab, "a", "volume start v");
+    gluster(&lab, "a", "volume rebalance v start");
+    let status = || lab.inside("a", "gluster volume rebalance v status 2>&1");
+    assert!(!status().contains("Warning"));
+    lab.inside("b", STOP_GLUSTERD);
+    assert!(status().contains("Warning: b does not answer"), "{}", status());
+}
+
 fn uuid(lab: &TestLab, server: &str) -> String {
     lab.inside(server, "sed -n 's/^UUID=//p' /var/lib/glusterd/glusterd.info").trim().to_owned()
 }
@@ -842,6 +858,10 @@ fn a_link_does_not_give_a_directory_to_two_bricks() {
     refuses(&lab, "volume create v replica 2 a:/bricks/1 a:/alias/1 force", "are the same directory");
     gluster(&lab, "a", "volume create v a:/alias/1 force");
     refuses(&lab, "volume create w a:/bricks/1/inner force", "one lies in the other");
+    // Advice to move a directory with files aside would take them from the brick.
+    lab.inside("a", "mkdir /bricks/1/d && echo kept > /bricks/1/d/f");
+    refuses(&lab, "volume add-brick v a:/bricks/1 force", "are the same directory");
+    refuses(&lab, "volume add-brick v a:/bricks/1/d force", "one lies in the other");
 }
 
 #[test]

@@ -14,6 +14,7 @@ use std::fmt::Display;
 use gluster_api::{Brick, Refusal, Volume};
 
 use super::local_server::LocalServer;
+use super::overlap;
 pub use contents::{Contents, Origin};
 use copies::Omission;
 pub use past::Past;
@@ -45,6 +46,7 @@ pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Resu
     const RIGHT_DISK: &str = "Mount the right disk, or move the directory aside";
     let objection = match (purpose, &contents.origin) {
         (_, Origin::Alias(other)) => format!("is the same directory as the brick {other}. Name another one"),
+        (_, Origin::Overlap(other)) => overlap::objection(other),
         (Purpose::Joining, _) if contents.has_entries => {
             "is not empty: as a new brick it would lose its files, or pass old ones off as current. Move the \
              directory aside, or name an empty one"
@@ -109,6 +111,7 @@ mod tests {
             (Origin::OtherBrick("a:/2".into()), true, [true, false, false, false]),
             (Origin::OtherVolume(Uuid::nil()), true, [true, false, false, false]),
             (Origin::OtherVolume(Uuid::nil()), false, [true, true, false, false]),
+            (Origin::Overlap("/2".into()), true, [false, false, false, false]),
             (Origin::Alias("a:/2".into()), false, [false, false, false, false]),
         ] {
             let contents = Contents { origin, has_entries, root_range: None };

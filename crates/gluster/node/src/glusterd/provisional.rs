@@ -7,7 +7,6 @@
 //! [`COMMIT_WITHIN`].
 
 mod directories;
-mod overlap;
 
 use std::io;
 use std::sync::Arc;
@@ -22,6 +21,7 @@ use super::admission::ServiceRecord;
 use super::brick_supervisor::BrickSupervisor;
 use super::consensus::Consensus;
 use super::local_server::LocalServer;
+use super::overlap;
 use super::{expected_mounts, snapshots};
 use directories::PreparedDirectories;
 
@@ -73,10 +73,7 @@ impl Provisional {
         let bricks =
             pool.volumes.iter().flat_map(|volume| self.local.bricks(volume)).map(|brick| &brick.path);
         if let Some(other) = overlap::find(path, bricks.chain(&prepared).map(String::as_str)) {
-            return Refusal::new(format!(
-                "{host}:{path} and the brick {other} are the same directory, or one lies in the other, through a link or \
-                 a mount. Name another directory"
-            ));
+            return Refusal::new(format!("{host}:{path} {}", overlap::objection(other)));
         }
         let volume = pool.volumes.iter().find(|volume| volume.id == volume_id);
         if let Some(brick) = volume.and_then(|volume| self.local.brick(volume, path).ok()) {

@@ -21,6 +21,22 @@ fn stop_note(subject: &str, command: &str) -> String {
     )
 }
 
+/// The table has no row for a server that does not answer, so the others' rows could pass for the end of the task.
+fn warn_of_omitted_servers(gluster: &Cli, name: &str, answer: &Response) -> Result<(), Failure> {
+    let Response::Task(nodes) = answer else { return Ok(()) };
+    let Some(volume) = gluster.volumes()?.into_iter().find(|volume| volume.name == name) else {
+        return Ok(());
+    };
+    for server in volume.task.iter().flat_map(|task| &task.servers) {
+        if nodes.iter().all(|node| node.server != *server)
+            && let Some(brick) = volume.bricks.iter().find(|brick| brick.server == *server)
+        {
+            eprintln!("Warning: {} does not answer, so the table omits its part of the task.", brick.host);
+        }
+    }
+    Ok(())
+}
+
 pub fn rebalance(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Failure> {
     let volume = name.to_owned();
     let start = |mode| (Request::StartRebalance { volume: name.to_owned(), mode }, mode as u32);
@@ -33,7 +49,11 @@ pub fn rebalance(gluster: &Cli, name: &str, words: &[&str]) -> Result<String, Fa
         _ => return Err(usage_error()),
     };
     let success = format!("volume rebalance: {name}: success");
-    match (gluster.request(&request)?, gluster.options.is_xml) {
+    let answer = gluster.request(&request)?;
+    if op == OP_STATUS {
+        warn_of_omitted_servers(gluster, name, &answer)?;
+    }
+    match (answer, gluster.options.is_xml) {
         (Response::Refused(refusal), false) => {
             Err(Failure::Refused(format!("volume rebalance: {name}: failed: {refusal}")))
         }
@@ -96,6 +116,9 @@ pub fn remove_brick(gluster: &Cli, name: &str, words: &[&str]) -> Result<String,
     } else {
         gluster.request(&request)?
     };
+    if step == RemovalStep::Status {
+        warn_of_omitted_servers(gluster, name, &answer)?;
+    }
     if gluster.options.is_xml { removal_xml(answer, verb) } else { removal_text(answer, step, verb) }
 }
 

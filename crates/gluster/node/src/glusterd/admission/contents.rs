@@ -10,9 +10,9 @@ use uuid::Uuid;
 
 use super::copies::{Omission, omission};
 use super::service_record::{ServiceRecord, Stamp};
-use crate::glusterd::brick_path;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::replicas::{has_been_served, has_entries};
+use crate::glusterd::{brick_path, overlap};
 
 /// The xattr with a subvolume's part of a directory's layout. The range is in the second half of its value.
 const LAYOUT: &str = "trusted.glusterfs.dht";
@@ -37,6 +37,8 @@ pub enum Origin {
     FlawedCopy(Omission),
     /// It is this brick of another volume, under a second path.
     Alias(String),
+    /// It is no brick yet, and is, contains or lies in the brick with this path.
+    Overlap(String),
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -68,6 +70,9 @@ fn origin(local: &LocalServer, volume_id: Uuid, brick: &Brick, has_entries: bool
     if let Some(alias) = stranger.and_then(|owner| find_alias(local, owner, root)) {
         return Origin::Alias(alias);
     }
+    if let Some(other) = find_overlap(local, brick) {
+        return Origin::Overlap(other);
+    }
     let is_served = has_been_served(root);
     if !is_served && !has_entries {
         return Origin::Blank;
@@ -95,6 +100,17 @@ fn find_alias(local: &LocalServer, owner: Uuid, root: &Path) -> Option<String> {
     let (pool, wanted) = (local.pool(), inode(root)?);
     let volume = pool.volumes.iter().find(|volume| volume.id == owner)?;
     local.bricks(volume).find(|brick| inode(Path::new(&brick.path)) == Some(wanted)).map(Brick::to_string)
+}
+
+/// The path of this server's brick with which a new one overlaps.
+fn find_overlap(local: &LocalServer, new: &Brick) -> Option<String> {
+    let pool = local.pool();
+    let bricks = pool.volumes.iter().flat_map(|volume| local.bricks(volume));
+    let paths: Vec<&str> = bricks.map(|brick| brick.path.as_str()).collect();
+    if paths.contains(&new.path.as_str()) {
+        return None;
+    }
+    overlap::find(&new.path, paths).map(str::to_owned)
 }
 
 pub(super) fn range_of(root: &Path) -> Option<[u8; 8]> {

@@ -28,6 +28,14 @@ pub fn find<'a>(path: &str, bricks: impl IntoIterator<Item = &'a str>) -> Option
     })
 }
 
+/// Why a directory that overlaps the brick at `other` is refused. It follows the directory's name.
+pub fn objection(other: &str) -> String {
+    format!(
+        "and the brick {other} are the same directory, or one lies in the other, through a link or a mount. Name another \
+         directory"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
