@@ -232,6 +232,11 @@ impl Daemon {
         if let Some(why) = self.resources.unsaved_cib() {
             cluster.raise_for(&condition::CLUSTER_STATE_UNSAVED, "configuration", why);
         }
+        for file in self.resources.discarded_cibs() {
+            let file = file.display().to_string();
+            let why = format!("changes that only this node had accepted are not in effect; {file} has them");
+            cluster.raise_for(&condition::CLUSTER_CHANGES_DISCARDED, &file, why);
+        }
         [vec![cluster], self.resources.report(), self.dlm.report(name)].concat()
     }
 

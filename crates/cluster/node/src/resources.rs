@@ -10,6 +10,7 @@ mod lock_manager;
 mod message;
 mod service;
 mod store;
+mod unshared;
 
 pub use coordinator::Coordinator;
 pub use lock_manager::with_lock_manager_flag;

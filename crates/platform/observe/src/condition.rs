@@ -170,6 +170,11 @@ codes! {
         "The disk of /var/lib is full, read-only or hung. The node works from memory, but gets no write lease \
          while a lost node is not fenced."
         "Free space or repair the disk; see `df /var/lib/corosync /var/lib/pacemaker`. The daemon keeps trying.";
+    CLUSTER_CHANGES_DISCARDED: Warning "cluster-changes-discarded"
+        "Two nodes have each changed the configuration while the other was away. The other's has prevailed, and this \
+         node has kept its own in a file."
+        "Compare `CIB_file=FILE crm configure show` with `crm configure show`, and repeat the changes that you need. \
+         Then remove the file.";
     CLUSTER_WAITING_FOR_NODE: Critical "cluster-waiting-for-node"
         "A member cannot save the membership while a lost node is not fenced. No resource is recovered meanwhile."
         "Repair the disk of {item}; `lockstep status` there says what has failed. If the lost nodes are certainly off, \

@@ -220,6 +220,52 @@ fn a_crashed_daemon_finds_what_it_was_starting() {
 }
 
 #[test]
+fn changes_that_one_node_has_accepted_alone_are_kept_when_the_others_prevail() {
+    if !can_run("changes_that_one_node_has_accepted_alone_are_kept_when_the_others_prevail") {
+        return;
+    }
+    let lab = TestLab::pair("diverged");
+    lab.boot("w", &["net"]);
+    cluster::start(&lab, &NODES[..2], Some(&cluster::Witness { server: "w", address: NODES[2].1 }));
+    let meet = |returning: &str| {
+        cluster::daemon(&lab, returning, "cluster daemon");
+        lab.wait_until(TIMEOUT, returning, "crm status | grep -q 'Online: . a b'");
+    };
+    let change = |server: &str, limit: u32| {
+        lab.wait_until(TIMEOUT, server, &format!("crm configure property batch-limit={limit}"));
+    };
+    lab.wait_until(TIMEOUT, "a", "crm status | grep -q 'Online: . a b'");
+
+    // Changes that have been passed on are in no danger.
+    for (away, alone, limit) in [("a", "b", 1), ("b", "a", 2)] {
+        stop_daemon(&lab, away, "TERM");
+        change(alone, limit);
+        meet(away);
+    }
+    for server in ["a", "b"] {
+        lab.inside(server, "! ls /var/lib/pacemaker/cib | grep discarded");
+    }
+
+    stop_daemon(&lab, "b", "TERM");
+    change("a", 3);
+    stop_daemon(&lab, "a", "TERM");
+    cluster::daemon(&lab, "b", "cluster daemon");
+    change("b", 4);
+    change("b", 5);
+    meet("a");
+    lab.wait_until(TIMEOUT, "a", "lockstep status | grep -q cluster-changes-discarded");
+    lab.inside("a", "crm configure show | grep batch-limit=5");
+    lab.inside(
+        "a",
+        "CIB_file=$(ls /var/lib/pacemaker/cib/cib-discarded-*) crm configure show | grep batch-limit=3",
+    );
+    lab.inside(
+        "a",
+        "rm /var/lib/pacemaker/cib/cib-discarded-* && ! lockstep status | grep cluster-changes-discarded",
+    );
+}
+
+#[test]
 fn a_node_with_the_witness_fences_the_other() {
     if !can_run("a_node_with_the_witness_fences_the_other") {
         return;

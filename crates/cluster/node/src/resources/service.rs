@@ -12,6 +12,7 @@ mod survivors;
 mod system_shutdown;
 mod unmounting;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use threads::{Condvar, Mutex, MutexGuard};
 use super::cib::Cib;
 use super::now;
 use super::store::{Store, StoreError};
+use super::unshared::UnsharedChanges;
 use crate::channel::Channels;
 use crate::dlm::DlmService;
 use crate::node::{Fencer, Node, SbdSlots};
@@ -55,6 +57,7 @@ pub struct ResourceService {
     channels: Arc<Channels>,
     dlm: Arc<DlmService>,
     saver: Saver<String>,
+    unshared: Arc<UnsharedChanges>,
     unmounter: Mutex<unmounting::Unmounter>,
     state: Mutex<State>,
     /// Signalled when anything in the state changes.
@@ -123,9 +126,13 @@ impl ResourceService {
         };
         state.executor.inherit(state.survivors.contents().clone(), now());
         state.apply_cib(&node, &fencer);
-        let saver = Saver::spawn(store.path().to_owned(), move |cib: &String| store.write(cib));
+        let unshared = Arc::new(UnsharedChanges::load(node.host().clone(), &state.cib));
+        let saver = Saver::spawn(store.path().to_owned(), {
+            let unshared = Arc::clone(&unshared);
+            move |cib: &String| unshared.save().and_then(|()| store.write(cib))
+        });
         let (unmounter, state, changed) = (Mutex::default(), Mutex::new(state), Condvar::new());
-        Ok(Arc::new(Self { node, fencer, channels, dlm, saver, unmounter, state, changed }))
+        Ok(Arc::new(Self { node, fencer, channels, dlm, saver, unshared, unmounter, state, changed }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -166,6 +173,11 @@ impl ResourceService {
     /// Why the CIB in use is not on this node's disk.
     pub fn unsaved_cib(&self) -> Option<String> {
         self.saver.problem(SAVE_TIMEOUT)
+    }
+
+    /// The files with changes of the CIB that only this node had accepted, and that are not in effect.
+    pub fn discarded_cibs(&self) -> Vec<PathBuf> {
+        self.unshared.discarded()
     }
 
     /// Tells the coordinator whenever this node's lockspaces or their use have changed.

@@ -281,6 +281,10 @@ impl ResourceService {
                 session.queue_lockspaces();
             }
             CoordinatorMessage::Absent(Absent { absence_states, unmanaged, awaited, sbd_slots }) => {
+                // The coordinator sends this only once all members have the same CIB.
+                if !self.is_alone() && self.unshared.note_shared() {
+                    self.saver.submit(state.cib.text().to_owned());
+                }
                 self.node.adopt_sbd_slots(sbd_slots);
                 self.node.merge_absences(absence_states, unmanaged, awaited)
             }
@@ -298,9 +302,14 @@ impl ResourceService {
         true
     }
 
+    fn is_alone(&self) -> bool {
+        self.node.membership().members.len() == 1
+    }
+
     /// Uses a new CIB at once, and acknowledges it when it is saved or cannot be. Returns false if it is malformed.
     fn receive_cib(&self, mut state: MutexGuard<'_, State>, number: u64, cib: String) -> bool {
         let Ok(element) = Element::parse(&cib) else { return false };
+        self.unshared.note_replacement(&state.cib, &element, self.is_alone());
         (state.cib, state.is_stale) = (Cib::new(element, &self.node), false);
         state.apply_cib(&self.node, &self.fencer);
         self.saver.submit(cib.clone());
