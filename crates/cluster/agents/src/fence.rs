@@ -27,6 +27,9 @@ pub enum FenceError {
     Failed { agent: String, status: ExitStatus, output: String },
     #[error("{agent}: timed out after {} s", timeout.as_secs())]
     TimedOut { agent: String, timeout: Duration },
+    /// The agent would succeed without having an effect on the node.
+    #[error("{0}")]
+    Misdirected(String),
 }
 
 /// The program of a `stonith:` agent, if it is installed.

@@ -4,12 +4,14 @@
 //!   the node. The cluster daemon reports its health through [`protocol`].
 //! - `format` is the layout of an SBD device, `disk` accesses one, and `devices` all of them under a time limit.
 //! - `create` initializes devices, `command` has the other commands of `sbd`, and `agent` is the fence agent behind `stonith:external/sbd`.
+//! - `addressing` checks that a fence device writes to the disks that the nodes read.
 //! - [`settings`] reads the options and /etc/default/sbd.
 //! - An [`Obstacle`] tells `lockstep status` why the daemon has not started.
 //!
 //! *Invariant:* without disks, a watcher that has accepted a report feeds the watchdog only before the deadline in
 //! that daemon's latest report, until the same daemon releases it.
 
+mod addressing;
 mod agent;
 mod background;
 mod command;
@@ -24,6 +26,7 @@ pub mod settings;
 mod watch;
 mod watchdog;
 
+pub use addressing::check_addressed_disks;
 pub use agent::{agent_command_line, fence_external_sbd};
 pub use command::{command_line, sbd};
 pub use obstacle::Obstacle;

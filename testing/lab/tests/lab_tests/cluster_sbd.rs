@@ -324,6 +324,28 @@ fn disk_a_node_that_has_left_cleanly_is_not_fenced_by_a_message() {
 }
 
 #[test]
+fn disk_a_device_that_names_another_disk_or_slot_fences_no_node() {
+    if !can_run("disk_a_device_that_names_another_disk_or_slot_fences_no_node") {
+        return;
+    }
+    let lab = prepare("sbd-misdirected", 2, "SBD_DEVICE=/dev/sbd");
+    let _disks = ["/dev/sbd", "/dev/spare"].map(|path| SharedDisk::attach(&lab, &["a", "b"], path));
+    lab.inside("a", &format!("{SBD} -1 4 -2 0 -4 9 create && {SBD} allocate other"));
+    lab.inside("a", "sbd -d /dev/spare -1 1 -2 0 -4 3 create && sbd -d /dev/spare allocate b");
+    ["a", "b"].into_iter().for_each(|server| start(&lab, server));
+    let refusal_with = |parameters: &str| {
+        configure(&lab, &format!("primitive pill stonith:external/sbd params pcmk_host_list=b {parameters}"));
+        lab.wait_until(TIMEOUT, "b", RUNS);
+        lab.expect_status("a", "stonith_admin --reboot b || exit 1", 1)
+    };
+    let refusal = refusal_with("sbd_device=/dev/spare");
+    assert!(refusal.contains("no node reads its messages on /dev/spare"), "{refusal}");
+    let refusal = refusal_with("port=other");
+    assert!(refusal.contains("it writes to the slot `other`"), "{refusal}");
+    lab.inside("a", &format!("! {SBD} -d /dev/spare list | grep reset"));
+}
+
+#[test]
 fn a_message_that_is_replaced_is_no_fencing() {
     if !can_run("a_message_that_is_replaced_is_no_fencing") {
         return;

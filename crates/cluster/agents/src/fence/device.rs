@@ -1,6 +1,7 @@
 //! A fence device of the CIB: a fence agent, its parameters, and the `pcmk_*` parameters that say how to use it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -159,6 +160,23 @@ impl Device {
     /// What the agent calls a node.
     pub fn port<'a>(&'a self, node: &'a str) -> &'a str {
         self.ports.get(&node.to_ascii_lowercase()).map_or(node, String::as_str)
+    }
+
+    /// The port on which the agent acts for a node. A fixed one takes the place of the node's.
+    pub fn addressed_port<'a>(&'a self, node: &'a str) -> &'a str {
+        let fixed = ["plug", "port"].into_iter().find(|name| self.is_fixed(name));
+        fixed.and_then(|name| self.get(name)).unwrap_or_else(|| self.port(node))
+    }
+
+    /// The disks that the parameters name, if this is an agent of SBD.
+    pub fn sbd_disks(&self) -> Vec<PathBuf> {
+        let (parameter, separator) = match self.program.file_name().and_then(OsStr::to_str) {
+            Some("fence_sbd") => ("devices", ','),
+            Some("fence_external_sbd") => ("sbd_device", ';'),
+            _ => return Vec::new(),
+        };
+        let listed = self.get(parameter).unwrap_or_default().split(separator).map(str::trim);
+        listed.filter(|path| !path.is_empty()).map(PathBuf::from).collect()
     }
 
     fn host_argument(&self) -> Option<&str> {

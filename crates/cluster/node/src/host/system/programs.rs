@@ -124,6 +124,7 @@ impl FenceAgents for System {
         target_id: Option<NodeId>,
         timeout: Duration,
     ) -> Result<(), FenceError> {
+        cluster_sbd::check_addressed_disks(&device.sbd_disks()).map_err(FenceError::Misdirected)?;
         device.act(action, target, target_id, timeout)
     }
 

@@ -110,7 +110,8 @@ impl Devices {
     pub(super) fn sbd_ports<'a>(&'a self, node: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
         let entries =
             self.entries.iter().filter(|entry| entry.uses_sbd && self.capable(node).any(|id| id == entry.id));
-        entries.filter_map(|entry| Some((entry.id.as_str(), entry.users.values().next()?.port(node))))
+        entries
+            .filter_map(|entry| Some((entry.id.as_str(), entry.users.values().next()?.addressed_port(node))))
     }
 
     /// Whether configured delays decide a fencing race.
