@@ -188,6 +188,7 @@ async fn open_again(
         }
         replies
     };
+    let connections = subvolume.snapshot_connections();
     let mut replies = open_on(bricks).await;
     let absent = replies[0].absent();
     let is_urgent = occasion == Occasion::BrickChange
@@ -195,7 +196,10 @@ async fn open_again(
         || !subvolume.has_quorum(BrickSet::first(subvolume.member_count()).difference(absent));
     let replicas = subvolume.replicas().filter(|set| !absent.is_empty() && set.replica_count() > 1);
     let Some(set) = replicas.filter(|_| is_urgent) else { return replies };
-    if set.names().fill_path(open.gfid, Absence::OfOpenFile).await {
+    let is_filled = set.names().fill_path(open.gfid, Absence::OfOpenFile).await;
+    // The caller would take a descriptor of a later connection for lost, and never release it.
+    let absent = absent.intersection(connections.still_connected());
+    if is_filled {
         replies.extend(open_on(absent).await);
     } else if occasion == Occasion::BrickChange {
         replies.extend(set.names().open_nameless(&open, absent).await);
