@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use gluster_api::rebalance::RemovalStep;
 use gluster_api::{Geometry, Refusal, Request, Response, Volume, outcome};
 use gluster_engine::pool::Change;
 
@@ -102,6 +103,16 @@ impl Commands {
         server_quorum::check(&self.local, &pool, &request)?;
         self.rebalancing.check_undisturbed(&pool, &request)?;
         holding::check_not_held(&pool, &request)?;
+        // These ask the bricks' servers several times before they propose, and each stalled one would cost a timeout each time.
+        let inspects_bricks = matches!(
+            request,
+            Request::ReplaceBrick { .. }
+                | Request::CommitBrick { .. }
+                | Request::RemoveBricks { step: RemovalStep::Commit | RemovalStep::Force, .. }
+        );
+        if inspects_bricks && self.consensus.is_member() {
+            self.consensus.catch_up()?;
+        }
         match request {
             Request::AcceptingLoss(request) => {
                 return self.execute(*request, Invocation { loss: DataLoss::Accepted, ..invocation });
