@@ -6,6 +6,7 @@ mod connection;
 mod handshake;
 mod leasing;
 mod liveness;
+mod new_replicas;
 mod reception;
 mod report;
 mod silence;
@@ -71,6 +72,8 @@ pub struct BrickConnections {
     separate_mount_id: OnceLock<u64>,
     /// Limits the time in which calls are sent, if the mount is `exclusive`.
     term: OnceLock<Arc<Term>>,
+    /// The key of the volfile whose changes the mount follows, if it does.
+    followed_volume: OnceLock<String>,
     /// Overrides [`RETRY`], the default delay between attempts to connect to a brick.
     pub retry: OnceLock<Duration>,
     /// Which calls to the bricks carry the client's timestamp (`features.ctime`): a [`TimestampMode`], stored
@@ -168,6 +171,7 @@ impl BrickConnections {
             volume_id: OnceLock::new(),
             separate_mount_id: OnceLock::new(),
             term: OnceLock::new(),
+            followed_volume: OnceLock::new(),
             retry: OnceLock::new(),
             times: AtomicU8::new(TimestampMode::OfChanges as u8),
             internal_pid: AtomicI32::new(0),

@@ -522,6 +522,46 @@ fn the_status_of_a_rebalance_names_a_server_that_it_omits() {
     assert!(status().contains("Warning: b does not answer"), "{}", status());
 }
 
+#[test]
+fn a_brick_change_does_not_wait_for_a_stalled_majority() {
+    if !can_run("a_brick_change_does_not_wait_for_a_stalled_majority") {
+        return;
+    }
+    let lab = servers("stalled-majority", &["a", "b"]);
+    gluster(&lab, "a", "peer probe b");
+    gluster(&lab, "a", "volume create v replica 2 a:/bricks/1 b:/bricks/1 force");
+    gluster(&lab, "a", "volume start v");
+    gluster(&lab, "a", "volume reset-brick v b:/bricks/1 start");
+    lab.fault(&["pause", "b"]);
+    let commit = format!("timeout 25 {GLUSTER} volume reset-brick v b:/bricks/1 b:/bricks/1 commit force");
+    let output = lab.expect_status("a", &commit, 1);
+    lab.fault(&["resume", "b"]);
+    assert!(output.contains("The configuration cannot be changed now"), "{output}");
+}
+
+#[test]
+fn a_mount_that_has_missed_a_new_replica_does_not_write_past_it() {
+    if !can_run("a_mount_that_has_missed_a_new_replica_does_not_write_past_it") {
+        return;
+    }
+    let lab = servers("missed-replica", &["a", "b", "c"]);
+    gluster(&lab, "a", "peer probe b");
+    gluster(&lab, "a", "volume create v a:/bricks/1 force");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("c", "mount -t glusterfs b:/v /v && echo old > /v/f && sync /v/f");
+    // The mount reaches its brick, but not its volfile server.
+    lab.fault(&["partition", "b", "c"]);
+    gluster(&lab, "a", "volume add-brick v replica 2 a:/bricks/2 force");
+    lab.wait_until(TIMEOUT, "a", "gluster volume heal v; grep old /bricks/2/f");
+    kill_brick(&lab, "a", "1");
+    gluster(&lab, "a", "volume start v force");
+    lab.wait_until(TIMEOUT, "c", "grep -q 'v-client-1 is a new replica' /var/log/glusterfs/v.log");
+
+    lab.fault(&["heal", "b", "c"]);
+    lab.wait_until(TIMEOUT, "c", "echo new | dd of=/v/f conv=notrunc,fsync");
+    lab.wait_until(TIMEOUT, "a", "gluster volume heal v; grep new /bricks/1/f && grep new /bricks/2/f");
+}
+
 fn uuid(lab: &TestLab, server: &str) -> String {
     lab.inside(server, "sed -n 's/^UUID=//p' /var/lib/glusterd/glusterd.info").trim().to_owned()
 }

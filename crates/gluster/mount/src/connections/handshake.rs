@@ -74,6 +74,9 @@ impl BrickConnections {
                 connect_brick(&link.translator, tls.as_deref())?
             }
         };
+        if count > 0 {
+            self.check_replicas_are_known(link)?;
+        }
         let peer = stream.socket().peer_addr()?.ip();
         link.is_local.store(peer.is_loopback() || peer == stream.socket().local_addr()?.ip(), Relaxed);
         let identity = format!("{}{}-RECON_NO:-{count}", self.identity, link.translator.name);

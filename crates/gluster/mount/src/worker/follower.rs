@@ -76,6 +76,7 @@ impl VolfileFollower {
     /// Watches the volfile, whose current content is `text`, and applies every change. Does not return.
     pub(super) fn follow(&self, text: String) {
         let MountRequest { servers, port, family, volume, .. } = &self.request;
+        self.connections.expect_new_replicas(volume);
         watch(servers, (*port, *family), true, volume, text, self);
     }
 
