@@ -82,6 +82,8 @@ struct Queued {
 struct Running {
     /// `None` for a recurring operation.
     ticket: Option<Ticket>,
+    /// The task, if it is a probe.
+    probe: Option<Task>,
     call: Call,
     definition: Definition,
     began: Time,
@@ -210,10 +212,14 @@ impl LocalResource {
         if self.running.is_some() {
             return None;
         }
+        let mut probe = None;
         let (ticket, mut call, definition) =
             match self.queue.pop_front_if(|queued| queued.due <= now.monotonic) {
                 Some(queued) => match self.prepare(&queued) {
-                    Some((call, definition)) => (queued.ticket, call, definition),
+                    Some((call, definition)) => {
+                        probe = (ActionType::of(&call.action) == ActionType::Monitor).then_some(queued.task);
+                        (queued.ticket, call, definition)
+                    }
                     None => return self.begin(context, now),
                 },
                 None if self.queue.is_empty() => {
@@ -226,7 +232,7 @@ impl LocalResource {
         if ticket.is_some() && ActionType::of(&call.action).affects_state() {
             self.monitors.clear();
         }
-        self.running = Some(Running { ticket, call: call.clone(), definition, began: now });
+        self.running = Some(Running { ticket, probe, call: call.clone(), definition, began: now });
         Some(call)
     }
 
@@ -279,7 +285,26 @@ impl LocalResource {
         if !ActionType::of(&running.call.action).affects_state() {
             return Completion::Succeeded;
         }
+        if let Some(again) = self.probe_as_started(&running, outcome, now.monotonic) {
+            self.queue.push_front(again);
+            return Completion::Unchanged;
+        }
         self.record(&running, outcome, context, now)
+    }
+
+    /// A probe with a changed definition does not find the instance that was started with the former one.
+    fn probe_as_started(&self, running: &Running, outcome: &Outcome, now: Instant) -> Option<Queued> {
+        let task = running.probe.clone()?;
+        let started = self.started()?;
+        let is_missed = outcome.exit_code == exit_code::NOT_RUNNING
+            && self.level() > Level::Stopped
+            && identity(started) != identity(&running.definition);
+        is_missed.then(|| Queued {
+            ticket: running.ticket,
+            task,
+            definition: Some(started.clone()),
+            due: now,
+        })
     }
 
     fn record(&mut self, running: &Running, outcome: &Outcome, context: &Context, now: Time) -> Completion {
@@ -307,7 +332,12 @@ impl LocalResource {
         };
         let call = definition.call(ActionType::ASYNC_MONITOR, Duration::ZERO);
         self.monitors.clear();
-        self.record(&Running { ticket: None, call, definition, began: now }, &outcome, context, now);
+        self.record(
+            &Running { ticket: None, probe: None, call, definition, began: now },
+            &outcome,
+            context,
+            now,
+        );
         true
     }
 

@@ -54,6 +54,24 @@ fn an_unmanaged_resource_that_changes_between_two_daemons_is_stopped_as_it_was_s
 }
 
 #[test]
+fn a_cleanup_does_not_forget_an_instance_that_runs_with_former_parameters() {
+    let mut executor = Executor::new("a", configuration("primitive r ocf:test:a params directory=/old"));
+    run(&mut executor, "r", "start", 0);
+    executor.configure(configuration("primitive r ocf:test:a params directory=/new"), at(0));
+    executor.clean_up(None, at(0));
+    run(&mut executor, "r", "monitor", 7);
+    let [Job::Agent(call)] = &executor.poll(at(0))[..] else { panic!("no second probe") };
+    assert_eq!((call.action.as_str(), call.parameters["directory"].as_str()), ("monitor", "/old"));
+    executor.complete("r", &Outcome::default(), at(0));
+    assert_eq!(executor.report()["r"].level, Started);
+
+    let stop = Task::Run { resource: "r".to_owned(), action: "stop".to_owned(), meta: [].into() };
+    executor.submit(Ticket { origin: Origin::Session(1), number: 1 }, stop, at(0));
+    let [Job::Agent(call)] = &executor.poll(at(0))[..] else { panic!("no stop") };
+    assert_eq!(call.parameters["directory"], "/old");
+}
+
+#[test]
 fn exit_codes_determine_level_condition_and_fail_count() {
     let cases: [(&[(&str, i32)], _); 14] = [
         (&[("monitor", 0)], (Started, Good, 0)),
