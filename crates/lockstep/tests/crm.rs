@@ -149,6 +149,22 @@ fn editing_and_loading_touch_only_what_they_name() {
 }
 
 #[test]
+fn an_edit_neither_renames_a_running_resource_nor_empties_the_configuration() {
+    let cib = Cib::new();
+    let before = cib.run("configure show");
+    for (editor, reason) in
+        [("sed -i s/running/other/", "would become `other`"), ("truncate -s 0", "defines nothing")]
+    {
+        let error = String::from_utf8(cib.output("configure edit", "", editor).stderr).unwrap();
+        assert!(error.contains(reason), "{error}");
+        if let Some((_, saved)) = error.trim_end().split_once("saved in ") {
+            std::fs::remove_file(saved).unwrap();
+        }
+        assert_eq!(cib.run("configure show"), before);
+    }
+}
+
+#[test]
 fn an_edit_keeps_what_others_change_meanwhile() {
     let cib = Cib::new();
     cib.with_input(

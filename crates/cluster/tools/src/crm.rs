@@ -5,6 +5,7 @@ mod arguments;
 mod configure;
 mod edit;
 mod node;
+mod removal;
 mod resource;
 mod session;
 mod shell;

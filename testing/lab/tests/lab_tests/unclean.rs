@@ -201,6 +201,21 @@ fn a_resource_whose_stop_has_failed_is_deleted_only_by_force() {
 }
 
 #[test]
+fn a_running_resource_is_not_deleted_under_one_that_depends_on_it() {
+    if !can_run("a_running_resource_is_not_deleted_under_one_that_depends_on_it") {
+        return;
+    }
+    let lab = cluster("dependent", 3);
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
+    for (relation, id) in [("group site db web", "site"), ("order after Mandatory: db web", "after")] {
+        lab.inside("a", &format!("crm -w configure <<END\nprimitive web {SLEEPER}\n{relation}\nEND"));
+        assert!(lab.expect_status("a", "crm configure delete db", 1).contains("`web` depends on it"));
+        lab.inside("a", &format!("EDITOR='sed -i /^[a-z]*.{id}/d' crm -w configure edit {id}"));
+    }
+    lab.inside("a", "crm -w configure delete db && test ! -e /run/db");
+}
+
+#[test]
 fn a_crashed_daemon_finds_what_it_was_starting() {
     if !can_run("a_crashed_daemon_finds_what_it_was_starting") {
         return;

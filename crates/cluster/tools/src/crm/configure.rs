@@ -217,6 +217,10 @@ fn edit(shell: &mut Shell, words: &[String]) -> CommandResult {
         return Ok(());
     }
     let statements = parse("the edited text", &after);
+    // An editor leaves an empty file on a full disk too.
+    if selectors.is_empty() && statements.as_ref().is_ok_and(Vec::is_empty) && !shell.options().force {
+        return Err("the edited text defines nothing; to remove everything, use `crm configure erase`".into());
+    }
     match statements.and_then(|all| Ok(Edit::revise(&cib, &crm::select(&cib, &selectors), &all)?)) {
         Ok(edit) => shell.stage(edit),
         Err(why) => return Err(with_saved_text(&why, file).into()),

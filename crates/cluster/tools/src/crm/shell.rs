@@ -88,11 +88,14 @@ impl Shell {
         Ok(cib)
     }
 
-    /// Fails if a pending change is impossible, or misspells an agent or a parameter. Returns the warnings.
+    /// Fails if a pending change is impossible or unsafe, or misspells an agent or a parameter. Returns the warnings.
     pub fn check(&self) -> CommandResult<Vec<String>> {
         let before = manager::query()?;
         let mut after = before.clone();
         self.apply(&mut after)?;
+        if !self.options.force {
+            super::removal::check(&before, &after)?;
+        }
         Ok(spelling::check(&before, &after, self.options.force)?)
     }
 
