@@ -12,8 +12,8 @@ heal info summary
 heal split-brain bigger-file /names/bigger
 # The original exits with 0 although it has resolved nothing.
 refusal=$([ $client = GlusterFs ] && echo 0 || echo 1)
-heal split-brain bigger-file /names/same | sed "s/^status $refusal\$/refused/"
-heal split-brain latest-mtime /names/same | sed "s/^status $refusal\$/refused/"
+heal split-brain bigger-file /names/same | sed -e '/^Volume heal failed\.$/d' -e "s/^status $refusal\$/refused/"
+heal split-brain latest-mtime /names/same
 heal split-brain latest-mtime /names/latest
 heal split-brain source-brick $host:/srv/b1 /names/source
 start_daemon
