@@ -722,6 +722,25 @@ fn a_heal_keeps_a_file_that_was_in_the_directory_before_the_volume() {
 }
 
 #[test]
+fn a_lookup_copies_an_inherited_file_from_a_brick_that_has_missed_changes() {
+    if !can_run("a_lookup_copies_an_inherited_file_from_a_brick_that_has_missed_changes") {
+        return;
+    }
+    let lab = servers("inherited-on-sink", &["a"]);
+    lab.inside("a", "mkdir -p /bricks/3/d && echo precious | tee /bricks/3/f /bricks/3/d/g");
+    gluster(&lab, "a", "volume create v replica 3 a:/bricks/1 a:/bricks/2 a:/bricks/3 force");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && echo first > /v/first && umount /v");
+    await_healed(&lab, "a", 3);
+    gluster(&lab, "a", "volume heal v disable");
+    without_bricks(&lab, "3", "echo missed > missed");
+    assert_eq!(lab.inside("a", "mount -t glusterfs a:/v /v && cat /v/f /v/d/g"), "precious\nprecious\n");
+    gluster(&lab, "a", "volume heal v enable");
+    await_healed(&lab, "a", 3);
+    assert_eq!(lab.inside("a", "cat /bricks/?/f /bricks/?/d/g"), "precious\n".repeat(6));
+}
+
+#[test]
 fn a_replica_stays_while_the_others_lack_its_files() {
     if !can_run("a_replica_stays_while_the_others_lack_its_files") {
         return;

@@ -204,7 +204,11 @@ impl Resolver<'_> {
                     subvolume.healer().remove_half_made_directory(&dht_caller(), parent, name).await;
                 }
                 let connected = subvolume.snapshot_connections().still_connected();
-                subvolume.call(connected, &dht_caller(), &[], request).await;
+                let assign = async { drop(subvolume.call(connected, &dht_caller(), &[], request).await) };
+                match subvolume.replicas().filter(|set| set.replica_count() > 1) {
+                    Some(set) => Box::pin(set.names().adopt_name((parent, name), gfid, assign)).await?,
+                    None => assign.await,
+                }
             }
             Ok(())
         };

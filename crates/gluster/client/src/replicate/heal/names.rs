@@ -26,6 +26,35 @@ impl NameHeal<'_> {
         self.heal_name_by(&self.healer.start_job(directory)?, name, None).await.map_err(ResolveError::errno)
     }
 
+    /// Runs `assign`, which gives `gfid` to a name that has none. If only sinks of the directory have the name, the others get
+    /// it at once, because with a gfid it would pass for one that a client has removed.
+    pub async fn adopt_name(
+        self,
+        (directory, name): (Gfid, &[u8]),
+        gfid: Gfid,
+        assign: impl Future<Output = ()>,
+    ) -> Result<(), Errno> {
+        scope::include_all().await;
+        let job = self.healer.start_job(directory)?;
+        let adopt = async {
+            assign.await;
+            let vote = self.vote(&job, name).await?;
+            let Some((source, copy)) = vote.entries().find(|(_, copy)| copy.attributes.gfid == gfid) else {
+                return Ok(());
+            };
+            if !vote.holders(copy).intersection(vote.sources).is_empty() {
+                return Ok(());
+            }
+            for sink in job.members.iter() {
+                if matches!(vote.lookups[sink], Err(Errno::NOENT)) {
+                    self.create_entry(&job, sink, source, (directory, name), copy).await?;
+                }
+            }
+            Ok(())
+        };
+        job.with_lock(job.name_lock(name), adopt).await
+    }
+
     /// Heals names that the caller has already locked on `members`. Failures are ignored.
     pub(in crate::replicate) async fn heal_locked_names(self, members: BrickSet, names: &[(Gfid, &[u8])]) {
         scope::include_all().await;
