@@ -216,6 +216,31 @@ fn a_running_resource_is_not_deleted_under_one_that_depends_on_it() {
 }
 
 #[test]
+fn a_demotion_that_is_awaited_fails_while_the_resource_stays_promoted() {
+    if !can_run("a_demotion_that_is_awaited_fails_while_the_resource_stays_promoted") {
+        return;
+    }
+    const PROMOTABLE: &str = "#!/bin/sh
+case $1 in
+    start) echo 0 > /run/role; crm_master -l reboot -v 5;;
+    promote) echo 8 > /run/role;;
+    demote) echo 0 > /run/role;;
+    stop) rm -f /run/role;;
+    monitor) exit $(cat /run/role || echo 7);;
+esac";
+    let lab = cluster("demotion", 3);
+    let agent = "/usr/lib/ocf/resource.d/test/role";
+    NODES.iter().for_each(|(server, _)| {
+        drop(lab.inside(server, &format!("echo '{PROMOTABLE}' > {agent}; chmod +x {agent}")))
+    });
+    lab.inside("a", "crm configure <<END\nprimitive role ocf:test:role\nms roles role\nEND");
+    lab.wait_until(TIMEOUT, "a", "crm -w resource promote roles");
+    lab.inside("a", "crm -w resource unmanage roles");
+    assert!(lab.expect_status("a", "crm -w resource demote roles", 1).contains("role is not demoted"));
+    lab.inside("a", "crm resource manage roles && crm -w resource demote roles");
+}
+
+#[test]
 fn a_crashed_daemon_finds_what_it_was_starting() {
     if !can_run("a_crashed_daemon_finds_what_it_was_starting") {
         return;

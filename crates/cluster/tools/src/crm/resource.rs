@@ -35,7 +35,9 @@ pub fn run(command: &Resource, options: Options) -> CommandResult {
         Resource::Promote(named) => {
             target(&named.ids, "Master").and_then(|()| reach(Goal::Promoted, &named.ids))
         }
-        Resource::Demote(named) => target(&named.ids, "Slave"),
+        Resource::Demote(named) => {
+            target(&named.ids, "Slave").and_then(|()| reach(Goal::Demoted, &named.ids))
+        }
         Resource::Manage(named) => manage(&named.ids, true),
         Resource::Unmanage(named) => manage(&named.ids, false),
         Resource::Restart(named) => restart(&targets(&named.ids)?, options),

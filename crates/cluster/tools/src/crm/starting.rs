@@ -1,4 +1,4 @@
-//! Whether a start, promotion or move has had its effect. A cluster also settles when no node can run a resource.
+//! Whether a start, promotion, demotion or move has had its effect. A cluster also settles when no node can run a resource.
 
 use cluster_model::Role;
 
@@ -11,6 +11,8 @@ use crate::display::Snapshot;
 pub enum Goal<'a> {
     Started,
     Promoted,
+    /// Promoted on no node.
+    Demoted,
     /// Active on this node.
     On(&'a str),
     /// Active on some other node than this one.
@@ -31,14 +33,16 @@ impl Goal<'_> {
             .into())
     }
 
-    /// A sentence, unless an instance of the primitive `id` has reached the goal.
+    /// A sentence, unless the primitive `id` has reached the goal.
     fn miss(self, snapshot: &Snapshot, id: &str) -> Option<String> {
         let mut instances = snapshot.instances(id);
+        let is_demoted = instances.iter().all(|own| own.role != Role::Promoted);
         instances.retain(|instance| !instance.is_failed);
         let mut nodes = instances.iter().flat_map(|instance| &instance.running_on);
         let (is_reached, wanted) = match self {
             Self::Started => (nodes.next().is_some(), "running".to_owned()),
             Self::Promoted => (instances.iter().any(|own| own.role == Role::Promoted), "promoted".to_owned()),
+            Self::Demoted => (is_demoted, "demoted".to_owned()),
             Self::On(node) => (nodes.any(|own| own.eq_ignore_ascii_case(node)), format!("running on {node}")),
             Self::AwayFrom(node) => (
                 nodes.any(|own| !own.eq_ignore_ascii_case(node)),
