@@ -489,6 +489,24 @@ fn a_refused_resolution_overwrites_no_copy() {
 }
 
 #[test]
+fn the_chosen_file_gets_a_name_although_its_brick_has_missed_a_rename() {
+    if !can_run("the_chosen_file_gets_a_name_although_its_brick_has_missed_a_rename") {
+        return;
+    }
+    let lab = servers("chosen-sink", &["a"]);
+    gluster(&lab, "a", "volume create v replica 2 a:/bricks/0 a:/bricks/1 force");
+    gluster(&lab, "a", "volume heal v disable");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && mkdir /v/d && echo old > /v/d/f && umount /v");
+    without_bricks(&lab, "1", "echo replaced > d/t; mv d/t d/f");
+    without_bricks(&lab, "0", "echo appended >> d/f");
+    gluster(&lab, "a", "volume heal v split-brain source-brick a:/bricks/1 /d/f");
+    gluster(&lab, "a", "volume heal v enable");
+    await_healed(&lab, "a", 2);
+    assert_eq!(lab.inside("a", "cat /bricks/?/d/f"), "old\nappended\n".repeat(2));
+}
+
+#[test]
 fn resolving_a_sharded_file_says_that_it_covers_the_first_block() {
     if !can_run("resolving_a_sharded_file_says_that_it_covers_the_first_block") {
         return;

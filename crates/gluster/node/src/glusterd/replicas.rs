@@ -62,7 +62,8 @@ fn refusal(volume: &Volume, what: &str, danger: &Hazard) -> Refusal {
     };
     Refusal(format!(
         "{what}: {}. Nothing was changed. Bring all bricks up ('gluster volume start {name} force'), {enable}wait until 'gluster \
-         volume heal {name} info' lists nothing, and try again. A split brain does not heal until you resolve it. If the data is lost for good, repeat the command with \
+         volume heal {name} info' lists nothing, and try again. A split brain does not heal until you resolve it, nor does a file that \
+         was put directly on a brick until a mount has looked it up. If the data is lost for good, repeat the command with \
          --accept-data-loss",
         danger.reason,
         name = volume.name,

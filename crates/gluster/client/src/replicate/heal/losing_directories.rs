@@ -34,7 +34,7 @@ impl SplitBrainResolver<'_> {
     ) -> Result<Iatt, ResolveError> {
         let names = self.set.names();
         let vote = names.vote(&self.healer.start_job(parent)?, name).await?;
-        let winner = names.elect(&vote, &vote.claims_of_sources()?, Some(by)).await?;
+        let winner = names.elect(&vote, &vote.choices()?, Some(by)).await?;
         let found = vote.entries().find(|(_, copy)| Some(copy.attributes.gfid) == winner);
         Ok(found.ok_or(ResolveError::NotSplit)?.1.attributes.clone())
     }

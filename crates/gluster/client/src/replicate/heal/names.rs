@@ -114,7 +114,7 @@ impl NameHeal<'_> {
     ) -> Result<(Vote, Plan), ResolveError> {
         let vote = self.vote(job, name).await?;
         if resolution.is_some() {
-            let winner = self.elect(&vote, &vote.claims_of_sources()?, resolution).await?;
+            let winner = self.elect(&vote, &vote.choices()?, resolution).await?;
             return Ok((vote, Plan { winner, ..Plan::default() }));
         }
         let evidence = self.collect(job, vote).await?;

@@ -80,6 +80,13 @@ impl Vote {
         }
     }
 
+    /// The inodes among which an administrator chooses. They include a sink's, which may have changes that no source has.
+    pub fn choices(&self) -> Result<Vec<Claim<'_>>, Errno> {
+        let mut choices = self.claims_of_sources()?;
+        choices.extend(self.entries().filter(|(brick, _)| !self.sources.contains(*brick)));
+        Ok(choices)
+    }
+
     pub fn claims_of_sources(&self) -> Result<Vec<Claim<'_>>, Errno> {
         let may_have_majority = |(_, copy): Claim<'_>| {
             self.is_ahead(copy) && self.voters.is_majority(self.holders(copy).union(self.voters.absent))
