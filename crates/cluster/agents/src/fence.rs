@@ -30,6 +30,9 @@ pub enum FenceError {
     /// The agent would succeed without having an effect on the node.
     #[error("{0}")]
     Misdirected(String),
+    /// The agent has succeeded, but the node may still be running.
+    #[error("{0}")]
+    Unconfirmed(String),
 }
 
 /// The program of a `stonith:` agent, if it is installed.

@@ -346,6 +346,30 @@ fn disk_a_device_that_names_another_disk_or_slot_fences_no_node() {
 }
 
 #[test]
+fn disk_fence_sbd_does_not_succeed_before_msgwait() {
+    if !can_run("disk_fence_sbd_does_not_succeed_before_msgwait") {
+        return;
+    }
+    let lab = prepare("sbd-early", 2, "SBD_DEVICE=/dev/sbd");
+    let _disk = SharedDisk::attach(&lab, &["a", "b"], "/dev/sbd");
+    lab.inside("a", &format!("{SBD} -1 4 -2 0 -4 9 create"));
+    for server in ["a", "b"] {
+        // The real agent succeeds at once if the slot holds the message of an earlier attempt.
+        let agent = "/usr/sbin/fence_sbd";
+        lab.inside(server, &format!("printf '#!/bin/sh\\ncat > /dev/null\\n' > {agent}; chmod +x {agent}"));
+        start(&lab, server);
+    }
+    configure(&lab, "primitive pill stonith:fence_sbd params pcmk_host_list=b devices=/dev/sbd");
+    lab.wait_until(TIMEOUT, "b", RUNS);
+    let refusal = lab.expect_status("a", "stonith_admin --fence b --timeout 3 || exit 1", 1);
+    assert!(refusal.contains("only after the msgwait of 9 s"), "{refusal}");
+    let began = Instant::now();
+    lab.inside("a", "stonith_admin --reboot b");
+    assert!(began.elapsed() >= Duration::from_secs(9), "{:?}", began.elapsed());
+    assert_takeover(&lab);
+}
+
+#[test]
 fn a_message_that_is_replaced_is_no_fencing() {
     if !can_run("a_message_that_is_replaced_is_no_fencing") {
         return;

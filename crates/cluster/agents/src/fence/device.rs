@@ -168,6 +168,11 @@ impl Device {
         fixed.and_then(|name| self.get(name)).unwrap_or_else(|| self.port(node))
     }
 
+    /// Whether the agent is `fence_sbd`.
+    pub fn is_fence_sbd(&self) -> bool {
+        self.program.ends_with("fence_sbd")
+    }
+
     /// The disks that the parameters name, if this is an agent of SBD.
     pub fn sbd_disks(&self) -> Vec<PathBuf> {
         let (parameter, separator) = match self.program.file_name().and_then(OsStr::to_str) {
@@ -282,7 +287,7 @@ impl Device {
         options.retain(|name, value| value != "dynamic" || !["plug", "port"].contains(&name.as_str()));
         options.insert("action".to_owned(), self.action_name(action).to_owned());
         // That agent does not search `PATH`.
-        if self.program.ends_with("fence_sbd") && !Path::new("/usr/sbin/sbd").exists() {
+        if self.is_fence_sbd() && !Path::new("/usr/sbin/sbd").exists() {
             options
                 .entry("sbd_path".to_owned())
                 .or_insert_with(|| crate::tools::path("sbd").display().to_string());

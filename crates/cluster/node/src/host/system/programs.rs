@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster_agents::fence::{self, Device, FenceError};
 use cluster_agents::{Metadata, Orphans, orphans};
 use cluster_conf::FenceDevice;
 use cluster_format::NodeId;
 use cluster_model::{Call, Outcome};
-use cluster_sbd::protocol as sbd;
+use cluster_sbd::format::Message;
+use cluster_sbd::{ReportedFencing, protocol as sbd};
 use control::{Client, ControlError, Server};
 use drbd_api::admin::Command;
 use observe::{Kind, Subject};
@@ -125,7 +126,21 @@ impl FenceAgents for System {
         timeout: Duration,
     ) -> Result<(), FenceError> {
         cluster_sbd::check_addressed_disks(&device.sbd_disks()).map_err(FenceError::Misdirected)?;
-        device.act(action, target, target_id, timeout)
+        let began = Instant::now();
+        device.act(action, target, target_id, timeout)?;
+        let message = match action {
+            "off" if device.is_fence_sbd() => Message::Off,
+            "reboot" if device.is_fence_sbd() => Message::Reset,
+            _ => return Ok(()),
+        };
+        let fencing = ReportedFencing {
+            disks: device.sbd_disks(),
+            slot: device.addressed_port(target),
+            message,
+            elapsed: began.elapsed(),
+            timeout: device.timeout(action, timeout),
+        };
+        fencing.confirm().map_err(FenceError::Unconfirmed)
     }
 
     fn run_cman_device(
