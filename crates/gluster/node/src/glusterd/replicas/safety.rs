@@ -122,6 +122,21 @@ fn check_witnesses(set: &[Replica<'_>], matters: impl Fn(&Brick) -> bool) -> Res
     }
 }
 
+/// Fails if a brick that stays cannot be inspected, unless a majority of the replica set has shown its changelogs. Such a
+/// brick may be the only one that knows the others to be stale. A new brick that is filled from them is blamed by nobody,
+/// so it would never be healed.
+fn check_absentees(set: &[Replica<'_>], leaving: &[&Brick]) -> Result<(), Hazard> {
+    let witnesses = set.iter().filter_map(Replica::inspection).filter(|found| found.is_marked).count();
+    let absent = set.iter().find(|one| one.inspection().is_none() && !leaving.contains(&one.brick));
+    match absent.filter(|_| 2 * witnesses <= set.len()) {
+        Some(Replica { brick, .. }) => Err(Hazard {
+            reason: format!("{brick} cannot be reached, and may know of changes that the others lack"),
+            may_heal: false,
+        }),
+        None => Ok(()),
+    }
+}
+
 fn combine(hazards: &[Hazard]) -> Hazard {
     let reasons: Vec<&str> = hazards.iter().map(|hazard| hazard.reason.as_str()).collect();
     Hazard { reason: reasons.join("; "), may_heal: hazards.iter().any(|hazard| hazard.may_heal) }
@@ -142,7 +157,7 @@ pub fn check_removal(set: &[Replica<'_>], leaving: &[&Brick], is_started: bool) 
         .map(|one| one.defect(set, is_started).or_else(|| one.damage()))
         .collect::<Option<Vec<Hazard>>>()
     {
-        None => Ok(()),
+        None => check_absentees(set, leaving),
         Some(hazards) if hazards.is_empty() => {
             Err(Hazard { reason: "its files have no replica".into(), may_heal: false })
         }
@@ -163,7 +178,7 @@ pub fn check_growth(set: &[Replica<'_>], is_started: bool) -> Result<(), Hazard>
     let is_any_serving = set.iter().any(|one| one.unavailability(is_started).is_none());
     let judged = set.iter().filter(|one| !is_any_serving || one.unavailability(is_started).is_none());
     let hazards: Vec<Hazard> = judged.filter_map(|one| one.defect(set, is_started)).collect();
-    if hazards.is_empty() { Ok(()) } else { Err(combine(&hazards)) }
+    if hazards.is_empty() { check_absentees(set, &[]) } else { Err(combine(&hazards)) }
 }
 
 #[cfg(test)]
@@ -281,10 +296,28 @@ mod tests {
     }
 
     #[test]
+    fn no_brick_is_filled_while_only_an_absent_one_knows_who_is_current() {
+        let absent = Some("c:/b cannot be reached, and may know of changes that the others lack");
+        for has_arbiter in [false, true] {
+            for leaving in [None, Some(Inspection::default())] {
+                assert_eq!(first_leaves(&[leaving, Some(up(&[])), None], has_arbiter).as_deref(), absent);
+            }
+            assert_eq!(first_leaves(&[Some(up(&[])), Some(up(&[])), None], has_arbiter), None, "a majority");
+        }
+        let new_disk = || Some(Inspection::default());
+        assert_eq!(
+            first_leaves(&[new_disk(), Some(up(&[])), new_disk()], false),
+            None,
+            "no other copy is left"
+        );
+    }
+
+    #[test]
     fn a_set_grows_only_from_current_bricks() {
         let bricks = bricks();
         let grows = |found: &[Option<Inspection>]| check_growth(&set(&bricks, found, false), true).is_ok();
-        assert!(grows(&[Some(up(&[])), Some(up(&[]))]) && grows(&[None, Some(up(&["a"]))]));
+        assert!(grows(&[Some(up(&[])), Some(up(&[]))]) && grows(&[None, Some(up(&["a"])), Some(up(&["a"]))]));
+        assert!(!grows(&[None, Some(up(&["a"]))]), "only the absent brick knows what the other lacks");
         assert!(
             !grows(&[Some(up(&["b"])), Some(up(&[]))]) && !grows(&[Some(stopped(&["b"])), Some(up(&[]))])
         );
