@@ -776,6 +776,9 @@ fn a_replica_stays_while_the_others_lack_its_files() {
         gluster(&lab, "a", "volume start v force");
     };
 
+    // Self-heal would restore files that are still marked dirty when the volume stops.
+    lab.wait_until(TIMEOUT, "a", "! getfattr -R -d -m afr -e hex /bricks/[12]/d | grep '=0x.*[1-9a-f]'");
+
     // What an interrupted `cp -a` leaves.
     gluster(&lab, "a", "volume stop v");
     lab.inside(
