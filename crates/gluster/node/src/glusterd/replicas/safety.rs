@@ -123,8 +123,8 @@ fn check_witnesses(set: &[Replica<'_>], matters: impl Fn(&Brick) -> bool) -> Res
 }
 
 /// Fails if a brick that stays cannot be inspected, unless a majority of the replica set has shown its changelogs. Such a
-/// brick may be the only one that knows the others to be stale. A new brick that is filled from them is blamed by nobody,
-/// so it would never be healed.
+/// brick may be the only one that knows the others to be stale. No changelog would blame a new brick that is filled
+/// from the stale ones, so self-heal would never correct that copy.
 fn check_absentees(set: &[Replica<'_>], leaving: &[&Brick]) -> Result<(), Hazard> {
     let witnesses = set.iter().filter_map(Replica::inspection).filter(|found| found.is_marked).count();
     let absent = set.iter().find(|one| one.inspection().is_none() && !leaving.contains(&one.brick));
