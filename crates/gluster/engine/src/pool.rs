@@ -74,6 +74,9 @@ pub struct Pool {
     pub sessions: Vec<Session>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refounding: Option<Refounding>,
+    /// The peers that have not been probed since the refounding. They do not follow this configuration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreturned: Vec<Uuid>,
 }
 
 /// The end of the Raft log from which `--force-new-pool` has last taken the configuration.
@@ -81,9 +84,18 @@ pub struct Pool {
 pub struct Refounding {
     /// The term in which the new log begins.
     pub term: u64,
+    /// The server on which the new log begins.
+    pub founder: Uuid,
     pub last_term: u64,
     pub last_index: u64,
     pub volumes_digest: [u8; 32],
+}
+
+impl Refounding {
+    /// Of two pools that were founded without knowing each other, the founders decide.
+    pub fn is_later_than(&self, other: Option<&Self>) -> bool {
+        other.is_none_or(|other| (self.term, self.founder) > (other.term, other.founder))
+    }
 }
 
 fn is_zero(number: &u32) -> bool {

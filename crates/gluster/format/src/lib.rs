@@ -25,6 +25,7 @@ pub mod program;
 pub mod quota;
 pub mod record;
 pub mod rpc;
+pub mod set_membership;
 pub mod shard;
 pub mod snapshot;
 pub mod snapshot_order;

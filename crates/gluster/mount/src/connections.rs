@@ -3,6 +3,7 @@
 
 mod connecting;
 mod connection;
+mod former_replicas;
 mod handshake;
 mod leasing;
 mod liveness;
@@ -23,6 +24,7 @@ use futures_channel::oneshot;
 use gluster_client::{self as client, CompoundPurpose, Payload, RawReply, Session, Task, Transport};
 use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
+use gluster_format::set_membership::SetMembership;
 use gluster_format::volfile::Volume;
 use gluster_format::{Gfid, ping_timeout};
 use gluster_rpc::TlsConfig;
@@ -60,6 +62,8 @@ pub struct BrickConnections {
     /// The bricks, indexed by transport number. Entries are never removed, so numbers stay valid across graph
     /// switches.
     links: RwLock<Vec<Arc<BrickLink>>>,
+    /// Held while a new connection is compared with the others, so that no two of them miss each other.
+    attaching: Mutex<()>,
     pub reactor: Arc<Reactor>,
     /// The state for lease-based caching of names and attributes. It is set only if this mount asks the
     /// bricks for leases when it connects.
@@ -103,6 +107,8 @@ struct BrickLink {
     /// The TLS options of the latest volfile, for the next connection. `None` means clear text.
     tls: Mutex<Option<Arc<TlsConfig>>>,
     liveness: Liveness,
+    /// What the brick said about its set when it last connected.
+    membership: Mutex<Option<SetMembership>>,
     was_tried: AtomicBool,
     /// The brick is on this machine.
     is_local: AtomicBool,
@@ -165,6 +171,7 @@ impl BrickConnections {
         let (context, process) = (uuid::Uuid::new_v4(), std::process::id());
         let links = Arc::new(Self {
             links: RwLock::default(),
+            attaching: Mutex::default(),
             reactor: Reactor::start()?,
             leasing: OnceLock::new(),
             subdirectory: OnceLock::new(),
@@ -281,6 +288,7 @@ impl BrickConnections {
                     translator: brick.clone(),
                     tls: Mutex::default(),
                     liveness: Liveness::default(),
+                    membership: Mutex::default(),
                     was_tried: AtomicBool::new(false),
                     is_local: AtomicBool::new(false),
                     last_error: Mutex::default(),

@@ -78,6 +78,7 @@ mod standing;
 mod state_file;
 mod store_files;
 mod store_writer;
+mod succession;
 mod takeover;
 mod volfiles;
 mod volume_admin;

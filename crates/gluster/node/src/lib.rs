@@ -15,6 +15,7 @@
 mod bricks;
 mod glusterd;
 mod glusterfsd;
+mod place;
 
 pub use glusterd::{
     Caller, Manager, PeerCallError, PeerService, PeerSession, Settings,

@@ -271,6 +271,13 @@ codes! {
     POOL_PEER_DOWN: Warning "pool-peer-down"
         "The glusterd of another server does not answer. Its bricks may still be running."
         "Check that {item} is on and reachable, and run `lockstep status` there.";
+    POOL_PEER_UNRETURNED: Warning "pool-peer-unreturned"
+        "Another server still has the configuration from before `glusterd --force-new-pool`, and follows no change."
+        "Run `gluster peer probe NAME` here.";
+    POOL_REPLACED: Critical "pool-replaced"
+        "Another server has founded a new pool from this one with `glusterd --force-new-pool`. This server accepts no \
+         changes, and stops those of its bricks that the new pool has removed."
+        "On the server that the reason names, run `gluster peer probe` for this one.";
     VOLUME_STOPPED: Info "volume-stopped"
         "The volume is not started, so it cannot be mounted."
         "To serve it, run `gluster volume start {name}`.";

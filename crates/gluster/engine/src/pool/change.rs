@@ -260,6 +260,7 @@ impl Pool {
     }
 
     fn add_peer(&mut self, peer: &Peer) -> Result<(), Refusal> {
+        self.unreturned.retain(|id| *id != peer.id);
         if let Some(known) = self.peers.iter_mut().find(|known| known.id == peer.id) {
             // The peer is already a member and was probed again.
             for name in &peer.names {
@@ -303,6 +304,7 @@ impl Pool {
         }
         self.forget_unused_bricks(id, None);
         self.peers.retain(|peer| peer.id != id);
+        self.unreturned.retain(|other| *other != id);
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use gluster_format::handshake::{SUBDIRECTORY_KEY, SetVolume, SetVolumeReply};
 use gluster_format::lease::FEATURE_KEY;
 use gluster_format::ping_timeout;
 use gluster_format::program::{FOP, HANDSHAKE, Handshake};
+use gluster_format::set_membership::SetMembership;
 use gluster_format::volfile::{Volume as Translator, boolean};
 use gluster_format::write_delegation::{reclaim_pair, reclaims};
 use gluster_format::xdr::{Reader, Xdr};
@@ -142,7 +143,7 @@ impl BrickConnections {
             .text(VOLUME_ID_KEY)
             .filter(|_| has_files)
             .inspect(|id| _ = self.served_volume.set(id.to_vec()));
-        link.liveness.attach(stream.socket())?;
+        self.attach_unless_former(link, stream.socket(), SetMembership::from_reply(&reply_dict))?;
         let session = |revision: i64| Session::new(revision).with_reclaimed(&reclaims(&reply_dict));
         Connection::start(
             stream,

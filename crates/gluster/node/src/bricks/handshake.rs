@@ -2,6 +2,7 @@
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{MOUNT_ID_KEY, SetVolume, SetVolumeReply};
+use gluster_format::set_membership::SetMembership;
 use gluster_format::{Gfid, Malformed, lease, ping_timeout, write_delegation};
 use rustix::io::Errno;
 
@@ -9,6 +10,7 @@ use gluster_rpc::{Connection, LogLimit};
 
 use super::access::Origin;
 use super::{Binding, BrickService, Session, access, encode, grace};
+use crate::place::Place;
 
 /// Why a client is not admitted. Clients log these texts, which start as upstream's do.
 #[derive(Debug, thiserror::Error)]
@@ -62,7 +64,8 @@ impl BrickService {
                         if binding.has_leases { write_delegation::reclaims(&handshake) } else { Vec::new() };
                     reclaimed = self.reclaim_writes(&binding.brick, &session.client, mount as u64, &wanted);
                 }
-                let id = self.bricks[binding.number].export.volume_id;
+                let export = &self.bricks[binding.number].export;
+                let (id, membership) = (export.volume_id, Place::membership(&export.name, export.volume_id));
                 let id = (!id.is_nil()).then(|| ("volume-id", Value::text(id.to_string())));
                 let agreed = binding.has_leases.then_some((lease::FEATURE_KEY, Value::Int(lease::REVISION)));
                 if handshake.contains(gluster_format::bitrot::KNOWS_DAMAGE) {
@@ -86,6 +89,7 @@ impl BrickService {
                         .into_iter()
                         .chain(id)
                         .chain(agreed)
+                        .chain(membership.iter().flat_map(SetMembership::to_pairs))
                         .chain(write_delegation::reclaim_pair(&reclaimed))
                         .map(|(key, value)| (key.as_bytes(), value))
                         .collect(),

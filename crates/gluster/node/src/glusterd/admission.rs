@@ -6,7 +6,6 @@ mod copies;
 pub mod founding;
 mod inventory;
 mod past;
-mod place;
 mod service_record;
 mod sharding;
 

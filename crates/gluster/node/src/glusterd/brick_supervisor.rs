@@ -62,6 +62,9 @@ impl BrickSupervisor {
         if implementation == Implementation::Lockstep && !holds.is_empty() {
             return Err(io::Error::other(findings::lines(&holds)));
         }
+        if self.local.successor().is_some_and(|successor| successor.has_removed(volume, brick)) {
+            return Err(io::Error::other("the pool that has replaced this one has removed it"));
+        }
         let _permit = self
             .withheld
             .permit_start(volume, brick, || server_quorum::is_met(&self.local, &self.local.pool()))?;
@@ -155,6 +158,16 @@ impl BrickSupervisor {
             let _ = self.start(volume, brick, Implementation::Lockstep, port);
             Refusal::new(format!("{brick}: {error}"))
         })
+    }
+
+    /// Stops the bricks that the successor of this server's pool has removed from their volumes.
+    pub fn stop_removed_by_successor(&self) {
+        let Some(successor) = self.local.successor() else { return };
+        for volume in &self.local.pool().volumes {
+            for brick in self.local.bricks(volume).filter(|brick| successor.has_removed(volume, brick)) {
+                self.processes.stop_brick(&volume.name, brick);
+            }
+        }
     }
 
     /// Stops and restarts bricks as server quorum is lost and regained. Never returns.

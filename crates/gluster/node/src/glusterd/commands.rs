@@ -100,6 +100,12 @@ impl Commands {
             self.membership.end_stale_invitation()?;
         }
         let pool = self.local.pool();
+        if let Some(successor) = self.local.successor().filter(|_| !request.is_query()) {
+            return Refusal::new(format!(
+                "{}. Run the command there, and probe this server from there",
+                successor.describe(&pool)
+            ));
+        }
         server_quorum::check(&self.local, &pool, &request)?;
         self.rebalancing.check_undisturbed(&pool, &request)?;
         holding::check_not_held(&pool, &request)?;

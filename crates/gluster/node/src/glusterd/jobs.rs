@@ -122,6 +122,7 @@ impl Jobs {
             consensus: own.consensus.clone(),
             client: own.client.clone(),
             membership: own.membership.clone(),
+            bricks: own.bricks.clone(),
         });
         let reconciler = own.reconciler(standing.clone());
         let snapshot_watch = Arc::new(SnapshotWatch::new(own.local.clone()));

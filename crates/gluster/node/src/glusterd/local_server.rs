@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::configuration::Configuration;
 use super::host::Host;
 use super::settings::Settings;
+use super::succession::{Succession, Successor};
 
 /// This server's identity and settings, and the pool's configuration as it has applied it.
 pub struct LocalServer {
@@ -17,12 +18,18 @@ pub struct LocalServer {
     pub settings: Settings,
     pub host: Arc<dyn Host>,
     pub configuration: Configuration,
+    pub succession: Succession,
 }
 
 impl LocalServer {
     /// A snapshot of the latest configuration that this server has applied.
     pub fn pool(&self) -> Arc<Pool> {
         self.configuration.current()
+    }
+
+    /// The pool that has replaced this server's, if any.
+    pub fn successor(&self) -> Option<Arc<Successor>> {
+        self.succession.successor_of(&self.pool())
     }
 
     /// The bricks of `volume` that are on this server.

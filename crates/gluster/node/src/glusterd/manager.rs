@@ -19,6 +19,7 @@ use super::local_server::LocalServer;
 use super::peer_service::PeerService;
 use super::peers::{self, Route, Secret};
 use super::settings::Settings;
+use super::succession::Succession;
 use super::{parallel, raft_log_path, resolve, secret_path, takeover};
 
 /// A running `glusterd`, without the threads for the schedules and health of snapshots, geo-replication and scrubbing.
@@ -46,13 +47,15 @@ impl Manager {
         let directory = settings.directory.join("lockstep");
         std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let id = takeover::identity(&settings)?;
-        let (storage, secret) = load_pool(&settings, &host, id, force_new_pool)?;
+        let succession = Succession::load(&settings)?;
+        let (storage, secret) = load_pool(&settings, &host, id, &succession, force_new_pool)?;
         let (committed, committed_receiver) = channel();
         let hooks =
             Hooks::start(&settings.directory).context("cannot create the directories of the hook scripts")?;
         let (consensus, raft_thread) = Consensus::new(storage)?;
         let consensus = Arc::new(consensus);
-        let local = LocalServer { id, settings, host, configuration: Configuration::new(committed) };
+        let local =
+            LocalServer { id, settings, host, configuration: Configuration::new(committed), succession };
         let (jobs, raft_host, reconciler) = Jobs::new(local, Arc::clone(&consensus), secret)?;
         raft_thread.start(raft_host);
         threads::spawn_named("reconciler", move || reconciler.run(&committed_receiver, &hooks))?;
@@ -113,6 +116,7 @@ fn load_pool(
     settings: &Settings,
     host: &Arc<dyn Host>,
     id: Uuid,
+    succession: &Succession,
     force_new_pool: bool,
 ) -> anyhow::Result<(RaftStorage, Secret)> {
     let path = raft_log_path(settings);
@@ -122,7 +126,8 @@ fn load_pool(
         (Some(storage), Some(secret)) if storage.is_member() && !storage.is_handed_back() => {
             if force_new_pool {
                 let copies = fetch_logs(settings, host, id, &secret, storage.other_servers());
-                (storage.into_new_pool(id, &copies), secret)
+                let successor = succession.successor_of(storage.pool()).map(|it| it.refounding);
+                (storage.into_new_pool(id, &copies, successor.as_ref()), secret)
             } else {
                 (storage, secret)
             }

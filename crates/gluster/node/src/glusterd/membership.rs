@@ -60,7 +60,8 @@ impl Membership {
             let votes_here = |copy: LogCopy| copy.voters().iter().any(|peer| peer.id == invitation.from);
             roster.is_some() && !is_voter && !self.consensus.copy_log().is_some_and(votes_here)
         };
-        if is_same && (self.consensus.has_leader() && !is_apart() || is_voter && self.consensus.is_member()) {
+        let is_led = self.consensus.has_leader() && self.local.successor().is_none();
+        if is_same && (is_led && !is_apart() || is_voter && self.consensus.is_member()) {
             return InvitationReply::Member { id: self.local.id };
         }
         let is_free = pool.peers.len() == 1 && pool.volumes.is_empty();

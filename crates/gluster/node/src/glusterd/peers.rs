@@ -335,6 +335,16 @@ pub enum PeerRequest {
     HandBack,
 }
 
+impl PeerRequest {
+    /// Whether the request is part of a probe, and so also goes to a server that does not follow the pool yet.
+    pub const fn is_about_membership(&self) -> bool {
+        matches!(
+            self,
+            Self::KnowsAllKeys | Self::IsAfterSecondRelease | Self::Protocol | Self::Log | Self::Leave
+        )
+    }
+}
+
 /// The reply to a [`PeerRequest`].
 #[derive(Debug, Deserialize, Serialize)]
 pub enum PeerReply {

@@ -85,11 +85,17 @@ impl Reporter {
             subject.raise(&condition::POOL_NO_QUORUM, "without a majority, volumes cannot be changed");
         }
         subject.measure(&metric::POOL_QUORATE, is_quorate);
+        if let Some(successor) = self.local.successor() {
+            subject.raise(&condition::POOL_REPLACED, successor.describe(pool));
+        }
         for peer in pool.peers.iter().filter(|peer| peer.id != self.local.id) {
             let (name, is_up) = (peer.name(), servers.contains_key(&peer.id));
             subject.measure_with(&metric::POOL_PEER_UP, &[("peer", name)], is_up);
             if !is_up {
                 self.raise_peer_down(&mut subject, peer);
+            } else if pool.unreturned.contains(&peer.id) {
+                let reason = format!("{name} has not been probed since --force-new-pool");
+                subject.raise_for(&condition::POOL_PEER_UNRETURNED, name, reason);
             }
         }
         subject

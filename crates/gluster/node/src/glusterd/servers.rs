@@ -42,7 +42,18 @@ impl Servers {
         if server == self.local.id {
             return Ok(self.peer_requests.handle(request));
         }
+        if !request.is_about_membership() {
+            self.require_returned(server)?;
+        }
         self.client.request(server, &request)
+    }
+
+    /// A server that still has the pool from before `--force-new-pool` answers, but would apply no change.
+    fn require_returned(&self, server: Uuid) -> io::Result<()> {
+        if self.local.pool().unreturned.contains(&server) {
+            return Err(io::Error::new(io::ErrorKind::NotConnected, "not probed since --force-new-pool"));
+        }
+        Ok(())
     }
 
     /// Sends a request to several servers in parallel and collects the results.
@@ -75,7 +86,7 @@ impl Servers {
         if server == self.local.id {
             return self.require(server, host, request, step);
         }
-        let reply = match self.client.connect(raft_id(server)) {
+        let reply = match self.require_returned(server).and_then(|()| self.client.connect(raft_id(server))) {
             Ok(mut connection) => Ok(connection.request(&request).map_err(|error| {
                 let advice = format!("Once {host} is connected, 'gluster volume status' shows the outcome");
                 outcome::unknown(format!("{host} has not answered ({error})"), advice)

@@ -7,29 +7,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_api::{Brick, Volume, VolumeState};
-use gluster_engine::pool::Pool;
+use gluster_engine::pool::{Pool, Refounding};
 use serde::{Deserialize, Serialize};
 use threads::Instant;
 use threads::mpsc::channel;
 use uuid::Uuid;
 
+use super::brick_supervisor::BrickSupervisor;
 use super::consensus::Consensus;
 use super::local_server::LocalServer;
 use super::membership::Membership;
 use super::peer_client::PeerClient;
 use super::peers::{PeerReply, PeerRequest};
+use super::succession::Successor;
 
 /// How long silent peers delay the start of this server's bricks.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// A leader keeps this server's configuration current, so only a new pool remains to be found.
+const LED_CHECK_INTERVAL: Duration = Duration::from_secs(6);
+
 /// The bricks that one server has in a version of a volume.
-#[derive(Debug, Deserialize, Serialize)]
-struct Share {
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub struct Share {
     volume_id: Uuid,
     version: u32,
     paths: Vec<String>,
+}
+
+impl Share {
+    /// Whether this is a version of `volume` without the server's `brick`.
+    pub fn lacks(&self, volume: &Volume, brick: &Brick) -> bool {
+        self.volume_id == volume.id && !self.paths.contains(&brick.path)
+    }
 }
 
 /// What a member's configuration says about another server.
@@ -38,6 +50,7 @@ pub struct Standing {
     /// A majority has confirmed that the pool no longer has the server.
     is_detached: bool,
     shares: Vec<Share>,
+    refounding: Option<Refounding>,
 }
 
 impl Standing {
@@ -54,16 +67,13 @@ impl Standing {
                 paths: own.map(|it| it.path.clone()).collect(),
             }
         };
-        Self { is_detached, shares: local.pool().volumes.iter().map(share).collect() }
+        let pool = local.pool();
+        Self { is_detached, shares: pool.volumes.iter().map(share).collect(), refounding: pool.refounding }
     }
 
     /// Whether a later version of the volume lacks this brick of the server.
     pub fn has_removed(&self, volume: &Volume, brick: &Brick) -> bool {
-        self.shares.iter().any(|share| {
-            share.volume_id == volume.id
-                && share.version > volume.version
-                && !share.paths.contains(&brick.path)
-        })
+        self.shares.iter().any(|share| share.version > volume.version && share.lacks(volume, brick))
     }
 }
 
@@ -73,25 +83,28 @@ pub struct StandingCheck {
     pub(super) consensus: Arc<Consensus>,
     pub(super) client: Arc<PeerClient>,
     pub(super) membership: Arc<Membership>,
+    pub(super) bricks: Arc<BrickSupervisor>,
 }
 
 impl StandingCheck {
-    /// Returns the answers once they make a majority with this server. A server that hears a leader asks no peer,
-    /// because the leader keeps its configuration current.
+    /// Returns the answers once they make a majority with this server. One that tells of a new pool is recorded even
+    /// if it comes later.
     fn ask(&self, pool: &Pool) -> Vec<Standing> {
-        if !self.consensus.is_member() || self.consensus.has_leader() || pool.protocol() == 0 {
+        if !self.consensus.is_member() || pool.protocol() == 0 {
             return Vec::new();
         }
         let (own, (sender, answers)) = (self.local.id, channel());
         for peer in pool.peers.iter().map(|peer| peer.id).filter(|peer| *peer != own) {
-            let (client, sender) = (Arc::clone(&self.client), sender.clone());
+            let (local, client, sender) = (Arc::clone(&self.local), Arc::clone(&self.client), sender.clone());
             threads::spawn(move || {
-                if let Ok(PeerReply::Standing(standing)) =
-                    client.request(peer, &PeerRequest::Standing { server: own })
-                {
-                    // The asker may have stopped waiting.
-                    let _ = sender.send(standing);
+                let reply = client.request(peer, &PeerRequest::Standing { server: own });
+                let Ok(PeerReply::Standing(standing)) = reply else { return };
+                if let Some(refounding) = standing.refounding {
+                    let successor = Successor { server: peer, refounding, shares: standing.shares.clone() };
+                    local.succession.record(&local.pool(), successor);
                 }
+                // The asker may have stopped waiting.
+                let _ = sender.send(standing);
             });
         }
         drop(sender);
@@ -110,13 +123,29 @@ impl StandingCheck {
         if pool.volumes.iter().any(has_replica) { self.ask(pool) } else { Vec::new() }
     }
 
-    /// Leaves the pool if this server has been detached without being told. Never returns.
+    /// Whether leaving would lose the only record of changes that a new pool was founded without.
+    fn has_own_changes(&self) -> bool {
+        self.local.successor().is_some_and(|successor| {
+            self.consensus.copy_log().is_some_and(|log| log.has_changes_missed_by(&successor.refounding))
+        })
+    }
+
+    /// Leaves the pool if this server has been detached without being told, and stops the bricks that a new pool has
+    /// removed. Never returns.
     pub fn watch(&self) {
+        let mut asked_at: Option<Instant> = None;
         loop {
             let pool = self.local.pool();
-            if self.ask(&pool).iter().any(|standing| standing.is_detached) {
-                self.membership.leave_unless_changed(&pool);
+            self.local.succession.forget_unless_replaced(&pool);
+            let is_led = self.consensus.has_leader() && self.local.successor().is_none();
+            if !is_led || asked_at.is_none_or(|at| at.elapsed() >= LED_CHECK_INTERVAL) {
+                asked_at = Some(Instant::now());
+                let is_detached = self.ask(&pool).iter().any(|standing| standing.is_detached);
+                if is_detached && !is_led && !self.has_own_changes() {
+                    self.membership.leave_unless_changed(&pool);
+                }
             }
+            self.bricks.stop_removed_by_successor();
             threads::sleep(CHECK_INTERVAL);
         }
     }

@@ -215,10 +215,61 @@ fn a_former_majority_does_not_undo_a_new_pool() {
     for server in ["b", "c"] {
         lab.inside(server, START_GLUSTERD);
     }
-    lab.wait_until(TIMEOUT, "b", "gluster volume create rival b:/bricks/r force");
+    lab.wait_until(TIMEOUT, "b", "lockstep status | grep 'a has a new pool since --force-new-pool'");
+    let output = lab.expect_status("b", "gluster volume create rival b:/bricks/r force", 1);
+    assert!(output.contains("probe this server from there"), "{output}");
+    lab.wait_until(TIMEOUT, "a", "lockstep status | grep 'b has not been probed since --force-new-pool'");
+    lab.inside("a", "gluster pool list | grep -w b | grep Disconnected");
+    lab.expect_status("a", "gluster volume create across a:/bricks/x b:/bricks/x", 1);
     assert_eq!(lab.inside("a", "sleep 10; gluster volume list"), "fresh\n");
 
-    lab.inside("c", STOP_GLUSTERD);
-    lab.wait_until(TIMEOUT, "a", "gluster --accept-data-loss peer probe b");
-    lab.wait_until(TIMEOUT, "b", "test \"$(gluster volume list)\" = fresh");
+    for server in ["b", "c"] {
+        gluster(&lab, "a", &format!("peer probe {server}"));
+        lab.wait_until(TIMEOUT, server, "test \"$(gluster volume list)\" = fresh");
+    }
+    lab.wait_until(TIMEOUT, "b", "lockstep status");
+    lab.wait_until(TIMEOUT, "b", "test ! -e /var/lib/glusterd/lockstep/successor.json");
+    gluster(&lab, "b", "volume create across a:/bricks/x b:/bricks/x");
+}
+
+#[test]
+fn a_former_majority_heals_nothing_into_a_new_pool() {
+    if !can_run("a_former_majority_heals_nothing_into_a_new_pool") {
+        return;
+    }
+    let lab = servers("former-bricks", &["a", "b", "c"]);
+    lab.inside("a", "gluster peer probe b && gluster peer probe c");
+    gluster(&lab, "a", "volume create v replica 3 a:/bricks/v b:/bricks/v c:/bricks/v");
+    gluster(&lab, "a", "volume set v network.ping-timeout 3");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && echo first > /v/f && umount /v");
+    lab.inside("b", "mount -t glusterfs b:/v /v");
+    for server in ["b", "c"] {
+        lab.fault(&["partition", "a", server]);
+    }
+    lab.wait_until(TIMEOUT, "b", "echo former > /v/f && echo former > /v/g && sync /v/f /v/g");
+    lab.inside("a", &format!("{STOP_GLUSTERD}; {START_GLUSTERD} --force-new-pool"));
+    gluster(&lab, "a", "--accept-data-loss volume remove-brick v replica 1 b:/bricks/v c:/bricks/v force");
+    lab.inside("a", "mount -t glusterfs a:/v /v && echo current > /v/f && echo current > /v/h && umount /v");
+
+    // Without the pool's secret, a cannot tell the others. Only what its brick tells their clients protects it.
+    let secret = "/var/lib/glusterd/lockstep/secret";
+    let other_secret = format!("cp {secret} /root/secret && head -c 32 /dev/zero > {secret}");
+    lab.inside("a", &format!("{STOP_GLUSTERD}; {other_secret} && {START_GLUSTERD}"));
+    lab.fault(&["heal"]);
+    for server in ["b", "c"] {
+        let log = "/var/log/glusterfs/glustershd.log";
+        lab.wait_until(TIMEOUT, server, &format!("grep 'b:/bricks/v has left the set of a:/bricks/v' {log}"));
+    }
+    lab.inside("b", "gluster volume heal v; gluster volume heal v full; sleep 5; ls /v; cat /v/f; true");
+    let files = |server: &str| lab.inside(server, "cd /bricks/v && grep . *");
+    assert_eq!(files("a"), "f:current\nh:current\n");
+
+    lab.inside("a", &format!("{STOP_GLUSTERD}; cp /root/secret {secret} && {START_GLUSTERD}"));
+    let is_stopped = "gluster volume status v | grep 'b:/bricks/v .* N '";
+    lab.wait_until(TIMEOUT, "b", is_stopped);
+    lab.inside("a", STOP_GLUSTERD);
+    lab.inside("b", &format!("{STOP_GLUSTERD}; {START_GLUSTERD} && sleep 5 && {is_stopped}"));
+    assert!(lab.expect_status("b", "lockstep status", 2).contains("a has a new pool"));
+    assert_eq!([files("a"), files("b")], ["f:current\nh:current\n", "f:former\ng:former\n"]);
 }

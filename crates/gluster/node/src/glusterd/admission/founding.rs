@@ -11,8 +11,8 @@ use gluster_api::{Geometry, Refusal};
 use gluster_engine::pool::{NewBrick, NewVolume};
 
 use super::past::{Files, Past};
-use super::place::Place;
 use crate::glusterd::replicas::DataLoss;
+use crate::place::Place;
 
 const KEEP_ONE: &str = "Name only the one with the current files, and empty directories for the rest of its subvolume. \
                         Then copy into a mount what only the others have";

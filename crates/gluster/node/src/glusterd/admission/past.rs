@@ -13,10 +13,10 @@ use threads::Instant;
 use uuid::Uuid;
 
 use super::contents::range_of;
-use super::place::Place;
 use super::sharding::ShardedFiles;
 use crate::glusterd::brick_path;
 use crate::glusterd::replicas::{blames, changelog_key, disk_path, has_been_served, has_entries, heal_index};
+use crate::place::Place;
 
 /// Shorter than the time for which the requesting server waits.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(20);

@@ -15,10 +15,10 @@ use uuid::Uuid;
 use xxhash_rust::xxh64::xxh64;
 
 use super::Inventory;
-use super::place::Place;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::random;
 use crate::glusterd::store_files::write_atomically;
+use crate::place::Place;
 
 const STAMP_BYTES_MAX: u64 = 16 << 10;
 

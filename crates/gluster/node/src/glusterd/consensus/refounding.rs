@@ -31,17 +31,21 @@ impl RaftStorage {
     }
 
     /// Creates a log with the server `id` as its only voter, from the most recent of this log and the `copies` in which
-    /// that server votes. Other servers rejoin through `peer probe`.
-    pub fn into_new_pool(self, id: Uuid, copies: &[LogCopy]) -> Self {
+    /// that server votes. It is later than all of them, and than a known `successor`. Other servers rejoin through
+    /// `peer probe`.
+    pub fn into_new_pool(self, id: Uuid, copies: &[LogCopy], successor: Option<&Refounding>) -> Self {
         let path = self.path().to_owned();
-        let others = copies.iter().filter_map(|copy| copy.decode(&path, id).ok()).filter(Self::is_member);
+        let others = copies.iter().filter_map(|copy| copy.decode(&path, id).ok());
         let logs: Vec<Self> = others.chain([self]).collect();
-        let term = logs.iter().map(Self::current_term).max().unwrap_or_default().saturating_add(TERM_GAP);
-        let latest = logs.iter().max_by_key(|log| log.last_position()).expect("this log is among them");
+        let terms = logs.iter().map(Self::current_term).chain(successor.map(|it| it.term));
+        let term = terms.max().unwrap_or_default().saturating_add(TERM_GAP);
+        let voted_in = logs.iter().filter(|log| log.is_member());
+        let latest = voted_in.max_by_key(|log| log.last_position()).expect("this log is among them");
         let mut pool = latest.latest_pool();
         let Position { term: last_term, index: last_index } = latest.last_position();
-        pool.refounding =
-            Some(Refounding { term, last_term, last_index, volumes_digest: volumes_digest(&pool) });
+        let volumes_digest = volumes_digest(&pool);
+        pool.refounding = Some(Refounding { term, founder: id, last_term, last_index, volumes_digest });
+        pool.unreturned = pool.peers.iter().map(|peer| peer.id).filter(|peer| *peer != id).collect();
         Self::founded_in_term(&path, id, pool, term)
     }
 }
@@ -56,15 +60,13 @@ impl RaftDriver {
 }
 
 impl LogCopy {
-    /// Whether this log of a server that has yet to rejoin has changes of volumes that `pool` was refounded without.
-    pub fn has_changes_missed_by(&self, pool: &Pool) -> bool {
-        let Some(Refounding { last_term, last_index, volumes_digest: digest, .. }) = pool.refounding else {
-            return false;
-        };
+    /// Whether this log of a server that has yet to rejoin has changes of volumes that a new pool was founded without.
+    pub fn has_changes_missed_by(&self, refounding: &Refounding) -> bool {
+        let taken = Position { term: refounding.last_term, index: refounding.last_index };
         self.decode(std::path::Path::new(""), Uuid::nil()).is_ok_and(|log| {
-            log.pool().refounding != pool.refounding
-                && log.last_position() > Position { term: last_term, index: last_index }
-                && volumes_digest(&log.latest_pool()) != digest
+            log.pool().refounding.as_ref() != Some(refounding)
+                && log.last_position() > taken
+                && volumes_digest(&log.latest_pool()) != refounding.volumes_digest
         })
     }
 }

@@ -270,7 +270,7 @@ impl RaftStorage {
         self.hard_state.term
     }
 
-    pub(super) const fn pool(&self) -> &Arc<Pool> {
+    pub const fn pool(&self) -> &Arc<Pool> {
         &self.pool
     }
 

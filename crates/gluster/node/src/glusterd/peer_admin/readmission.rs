@@ -47,7 +47,7 @@ impl PeerAdmin {
     }
 
     fn is_reachable(&self, peer: &Peer) -> bool {
-        matches!(self.servers.request(peer.id, PeerRequest::Ping), Ok(PeerReply::Done))
+        matches!(self.client.request(peer.id, &PeerRequest::Ping), Ok(PeerReply::Done))
     }
 
     /// Lists the UUIDs of the trusted pool's members and Raft voters, to be sent to a server that is invited
@@ -72,8 +72,8 @@ impl PeerAdmin {
             Ok(InvitationReply::Member { id }) if id == peer.id && is_voter => Ok(()),
             Ok(InvitationReply::Joined { id, .. }) if id == peer.id => self.proposer.admit(peer.clone()),
             Ok(InvitationReply::Member { id }) if id == peer.id => Refusal::new(format!(
-                "{name} still has a majority in the pool from before --force-new-pool. Stop glusterd on the other servers of \
-                 that one, and try again after a few seconds"
+                "{name} still has a majority in the pool from before --force-new-pool, and has not noticed the new one. Try \
+                 again in a few seconds, or stop glusterd on the other servers of the former pool"
             )),
             Ok(InvitationReply::Refused(refusal)) => Err(refusal),
             Ok(_) => Refusal::new(format!(
@@ -91,11 +91,9 @@ impl PeerAdmin {
         loss: DataLoss,
     ) -> Result<(), Refusal> {
         let pool = self.local.pool();
-        if pool.refounding.is_none() || loss == DataLoss::Accepted {
-            return Ok(());
-        }
+        let Some(refounding) = pool.refounding.filter(|_| loss == DataLoss::Refused) else { return Ok(()) };
         let copy = peers::fetch_log(self.client.route(address), self.local.id, &self.secret.current());
-        if !copy.is_some_and(|copy| copy.has_changes_missed_by(&pool)) {
+        if !copy.is_some_and(|copy| copy.has_changes_missed_by(&refounding)) {
             return Ok(());
         }
         Refusal::new(format!(

@@ -1,7 +1,7 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::glusterd::admission::place::Member;
+use crate::place::Member;
 
 const PAIR: Geometry = Geometry::replicated(2);
 const TRIPLE: Geometry = Geometry::replicated(3);
@@ -12,7 +12,7 @@ const DISPERSED: Geometry = Geometry::Dispersed { disperse_count: 3, redundancy_
 fn former<const N: usize>(geometry: Geometry, numbers: [u32; N]) -> [Past; N] {
     let set = numbers.map(|number| Member { id: format!("v-client-{number}"), name: format!("a:/{number}") });
     std::array::from_fn(|position| {
-        let place = Place { volume_id: Uuid::max(), geometry, set: set.to_vec(), position };
+        let place = Place { volume_id: Uuid::max(), geometry, set: set.to_vec(), position, version: 1 };
         let files = match geometry {
             DISPERSED => Files::Fragments(3, 1),
             _ if place.is_arbiter() => Files::Empty,

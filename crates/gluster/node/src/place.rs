@@ -1,4 +1,5 @@
-//! Records on a brick's disk where the brick stands in its volume, for the day when the configuration is gone.
+//! Records on a brick's disk where the brick stands in its volume, for its clients and for the day when the configuration
+//! is gone.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -6,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use gluster_api::{Brick, Geometry, Volume};
 use gluster_format::brick::INTERNAL_DIR;
+use gluster_format::set_membership::SetMembership;
+use os::atomic_file::{self, Durability};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
-
-use crate::glusterd::store_files::write_atomically;
 
 const FILE_BYTES_MAX: u64 = 256 << 10;
 
@@ -28,6 +29,8 @@ pub struct Place {
     pub set: Vec<Member>,
     /// The brick's own index in `set`.
     pub position: usize,
+    /// The version of the volume from which the rest has held.
+    pub version: u32,
 }
 
 fn file_in(root: &Path) -> PathBuf {
@@ -43,12 +46,11 @@ impl Place {
     /// Writes the brick's place unless its directory has it already.
     pub fn record(volume: &Volume, brick: &Brick) -> io::Result<()> {
         let root = Path::new(&brick.path);
-        match Self::of(volume, brick) {
-            Some(place) if Self::read(root).as_ref() != Some(&place) => {
-                write_atomically(&file_in(root), &serde_json::to_vec(&place)?, 0o600)
-            }
-            _ => Ok(()),
+        let Some(place) = Self::of(volume, brick) else { return Ok(()) };
+        if Self::read(root).is_some_and(|stored| Self { version: place.version, ..stored } == place) {
+            return Ok(());
         }
+        atomic_file::replace(&file_in(root), &serde_json::to_vec(&place)?, 0o600, Durability::Synced)
     }
 
     fn of(volume: &Volume, brick: &Brick) -> Option<Self> {
@@ -58,7 +60,17 @@ impl Place {
             geometry: volume.geometry,
             set: set.iter().map(|it| Member { id: it.id.clone(), name: it.to_string() }).collect(),
             position: set.iter().position(|member| member == brick)?,
+            version: volume.version,
         })
+    }
+
+    /// What the brick at `path` tells its clients. A place that was copied with the directory, as by a snapshot, does not
+    /// count.
+    pub fn membership(path: &str, volume_id: Uuid) -> Option<SetMembership> {
+        let place = Self::read(Path::new(path)).filter(|place| place.volume_id == volume_id)?;
+        let brick = place.own().filter(|own| own.name.ends_with(&format!(":{path}")))?.name.clone();
+        let members = place.set.into_iter().map(|member| member.name).collect();
+        Some(SetMembership { version: place.version, brick, members })
     }
 
     pub fn own(&self) -> Option<&Member> {
