@@ -54,7 +54,7 @@ enum Command {
     MakeWitness {
         /// The shared block device; its first 4096 bytes are used
         device: PathBuf,
-        /// Format the device even if its first sector is not blank
+        /// Format the device even if it is a quorum disk already, or has unknown contents
         #[arg(long)]
         force: bool,
     },

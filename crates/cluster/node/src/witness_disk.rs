@@ -24,6 +24,8 @@ pub enum WitnessDiskError {
     TooSmall(PathBuf),
     #[error("{}: the first sector is not blank; `--force` overwrites it", .0.display())]
     NotBlank(PathBuf),
+    #[error("{}: nothing was changed. {source}", device.display())]
+    Occupied { device: PathBuf, source: signatures::Occupied },
 }
 
 /// Why reading or writing the witness disk's lease record failed.
@@ -62,7 +64,8 @@ impl WitnessDisk {
     /// Writes an empty lease record over the first sector of `device`.
     ///
     /// # Errors
-    /// If the device cannot be written, or if the sector is not blank and `is_forced` is false.
+    /// If the device cannot be written, is in use or has another known format, or if the sector is not blank and
+    /// `is_forced` is false.
     pub fn format(device: &Path, digest: [u8; 8], is_forced: bool) -> Result<(), WitnessDiskError> {
         let named = |source: io::Error| WitnessDiskError::Io { device: device.to_owned(), source };
         let mut file = File::options().read(true).write(true).open(device).map_err(named)?;
@@ -71,6 +74,11 @@ impl WitnessDisk {
             ErrorKind::UnexpectedEof => WitnessDiskError::TooSmall(device.to_owned()),
             _ => named(why),
         })?;
+        let occupied = |source| WitnessDiskError::Occupied { device: device.to_owned(), source };
+        signatures::check_unclaimed(device).map_err(occupied)?;
+        if LeaseRecord::decode(&existing, digest) == Err(NotAWitness::BadMagic) {
+            signatures::check_unformatted(device).map_err(occupied)?;
+        }
         let is_free = existing.iter().all(|byte| *byte == 0);
         if !is_free && !is_forced {
             return Err(WitnessDiskError::NotBlank(device.to_owned()));

@@ -1,38 +1,39 @@
 //! Tells whether a fence device writes to the disks and the slot that a node reads. Any other message is delivered without
 //! an error, and resets no node.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
-
-use conf::FileSystem;
 
 use crate::devices;
 use crate::disk::DiskError;
+use crate::protocol::disk_name;
 use crate::settings::Settings;
 
 /// The id of each device, if its header can be read and has one.
-fn disk_ids(paths: &[PathBuf]) -> Vec<Option<u64>> {
-    let mut settings = Settings::default();
-    settings.devices = paths.to_vec();
-    let results = devices::all(&settings, |disk| Ok(disk.header()?.disk_id()));
-    results.into_iter().map(|(_, id)| id.ok().flatten()).collect()
+fn disk_ids(settings: &Settings) -> impl Iterator<Item = Option<String>> + use<> {
+    let results = devices::all(settings, |disk| Ok(disk.header()?.disk_id()));
+    results.into_iter().map(|(_, id)| id.ok().flatten().map(disk_name))
 }
 
-/// Fails if half or more of the devices `written` are known not to be among this node's `SBD_DEVICE`. The headers decide,
-/// because one disk can have several device numbers.
+/// Fails if half or more of the devices `written`, or else of `SBD_DEVICE`, are known not to be among the disks that the
+/// target has `read`. Those of `SBD_DEVICE` stand in if it has named none. The headers decide, because one disk can have
+/// several device numbers.
 ///
 /// # Errors
 /// A sentence that names those devices.
-pub fn check_addressed_disks(written: &[PathBuf]) -> Result<(), String> {
-    if written.is_empty() {
-        return Ok(());
-    }
-    let read = Settings::of_service(&FileSystem).unwrap_or_default().devices;
-    if read.is_empty() || written.iter().all(|path| read.contains(path)) {
-        return Ok(());
-    }
-    let Some(read_ids) = disk_ids(&read).into_iter().collect::<Option<Vec<u64>>>() else { return Ok(()) };
+pub fn check_addressed_disks(written: Vec<PathBuf>, read: &BTreeSet<String>) -> Result<(), String> {
+    let (agent, service) = (Settings::of_fence_device(written), Settings::of_fence_device(Vec::new()));
+    let written = &agent.devices;
+    let read_ids: Option<BTreeSet<String>> = if !read.is_empty() {
+        Some(read.clone())
+    } else if service.devices.is_empty() || written.iter().all(|path| service.devices.contains(path)) {
+        None
+    } else {
+        disk_ids(&service).collect()
+    };
+    let Some(read_ids) = read_ids.filter(|_| !written.is_empty()) else { return Ok(()) };
     let mut foreign = Vec::new();
-    for (path, id) in written.iter().zip(disk_ids(written)) {
+    for (path, id) in written.iter().zip(disk_ids(&agent)) {
         if id.is_some_and(|id| !read_ids.contains(&id)) {
             foreign.push(path.display().to_string());
         }
@@ -40,7 +41,10 @@ pub fn check_addressed_disks(written: &[PathBuf]) -> Result<(), String> {
     if 2 * foreign.len() < written.len() {
         return Ok(());
     }
-    Err(format!("no node reads its messages on {}; give it the disks of SBD_DEVICE", foreign.join(" and ")))
+    Err(format!(
+        "no node reads its messages on {}; give it the disks of SBD_DEVICE, as sbd was started",
+        foreign.join(" and ")
+    ))
 }
 
 /// Fails if the node has abandoned `slot` on half or more of the devices `written`, or else of `SBD_DEVICE`. `sbd message` is

@@ -44,7 +44,7 @@ pub fn create(settings: &Settings, outcome: &mut Outcome) {
     // A watched device that has failed does not keep the others from getting new timeouts. Another may be mistyped.
     refusals.retain(|(path, result)| match result {
         Ok(()) => false,
-        Err(DiskError::InUse | DiskError::Occupied(_) | DiskError::Unprobed(_)) => true,
+        Err(DiskError::InUse(_) | DiskError::Occupied(_)) => true,
         Err(_) => !is_among(path, &watched),
     });
     if !refusals.is_empty() {

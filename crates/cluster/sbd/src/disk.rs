@@ -11,7 +11,6 @@ use std::time::Duration;
 use block::Buffer;
 use os::clock::boottime_ns;
 use rustix::fs::{Mode, OFlags};
-use rustix::io::Errno;
 
 use crate::format::{self, Header, HeaderError, Mailbox, Message, mailbox_sector, seconds, slot_sector};
 
@@ -23,12 +22,10 @@ pub enum DiskError {
     NotABlockDevice,
     #[error("it is too small for the header and its slots, which take 511 sectors")]
     TooSmall,
-    #[error("it is mounted, or in use by another program or device")]
-    InUse,
-    #[error("it is no SBD device. {0}. If that is not needed any more, erase it with `wipefs --all`")]
-    Occupied(String),
-    #[error("its contents cannot be probed: {0}")]
-    Unprobed(#[from] signatures::ProbeError),
+    #[error(transparent)]
+    InUse(signatures::Occupied),
+    #[error("it is no SBD device. {0}")]
+    Occupied(signatures::Occupied),
     #[error(transparent)]
     Header(#[from] HeaderError),
     #[error("`{0}` has no slot; no sbd of that name has read the device since it was initialized")]
@@ -155,17 +152,12 @@ impl<'a> Disk<'a> {
 
     /// Fails if [`Self::create`] would destroy anything but an earlier header and its slots.
     pub fn check_unused(&self) -> Result<(), DiskError> {
-        let flags = OFlags::EXCL | OFlags::CLOEXEC;
-        if self.activity.during(|| rustix::fs::open(self.path, flags, Mode::empty())).err()
-            == Some(Errno::BUSY)
-        {
-            return Err(DiskError::InUse);
-        }
+        self.activity.during(|| signatures::check_unclaimed(self.path)).map_err(DiskError::InUse)?;
         match self.header() {
-            Err(DiskError::Header(_)) => match self.activity.during(|| signatures::probe(self.path))? {
-                Some(found) => Err(DiskError::Occupied(found.trim_end_matches('.').to_owned())),
-                None => Ok(()),
-            },
+            Err(DiskError::Header(HeaderError::Magic)) => {
+                self.activity.during(|| signatures::check_unformatted(self.path)).map_err(DiskError::Occupied)
+            }
+            Err(DiskError::Header(_)) => Ok(()),
             header => header.map(drop),
         }
     }

@@ -11,6 +11,11 @@ pub fn socket() -> PathBuf {
     control::run_directory().join("sbd.sock")
 }
 
+/// How [`Status::disks`] names the disk with this id.
+pub(crate) fn disk_name(id: u64) -> String {
+    format!("{id:016x}")
+}
+
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub enum Request {
     Report(Report),
@@ -42,6 +47,9 @@ pub struct Status {
     /// nodes notice that at different times. Release 0.3.0 does not send this.
     #[serde(default)]
     pub disks: BTreeSet<String>,
+    /// `SBD_DEVICE` as it was when the watcher started. Release 0.3.0 does not send this.
+    #[serde(default)]
+    pub devices: Vec<PathBuf>,
     /// How long a fencing through the disks takes. Release 0.3.0 does not send this.
     #[serde(default)]
     pub msgwait: Option<Duration>,

@@ -360,8 +360,9 @@ impl Watcher {
         };
         problems.extend(gap.map(|why| ("watchdog".to_owned(), why)));
         let slot_name = has_devices.then(|| self.settings.node.clone());
-        let disks = state.disk_ids.iter().flatten().flatten().map(|id| format!("{id:016x}")).collect();
+        let disks = state.disk_ids.iter().flatten().flatten().copied().map(protocol::disk_name).collect();
         let msgwait = has_devices.then(|| seconds(msgwait_s));
-        Status { resets_after: timeout.filter(|_| !has_devices), slot_name, disks, msgwait, problems }
+        let (resets_after, devices) = (timeout.filter(|_| !has_devices), self.settings.devices.clone());
+        Status { resets_after, slot_name, disks, devices, msgwait, problems }
     }
 }

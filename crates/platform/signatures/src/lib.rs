@@ -2,8 +2,12 @@
 
 #![forbid(unsafe_code)]
 
+mod unused;
+
 use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
+
+pub use unused::{Occupied, check_unclaimed, check_unformatted};
 
 /// The program that probes a device's contents. wipefs(8) from util-linux recognizes file systems, RAID
 /// members and partition tables.

@@ -358,7 +358,25 @@ fn disk_a_device_that_names_another_disk_or_slot_fences_no_node() {
     assert!(refusal.contains("no node reads its messages on /dev/spare"), "{refusal}");
     let refusal = refusal_with("port=other");
     assert!(refusal.contains("it writes to the slot `other`"), "{refusal}");
+    lab.inside("a", "sed -i 's|=/dev/sbd|=/dev/spare|' /etc/default/sbd && grep spare /etc/default/sbd");
+    let refusal = refusal_with("sbd_device=/dev/spare");
+    assert!(refusal.contains("no node reads its messages on /dev/spare"), "{refusal}");
     lab.inside("a", &format!("! {SBD} -d /dev/spare list | grep reset"));
+
+    // The edited file takes effect only with a restart.
+    configure(&lab, "primitive pill stonith:external/sbd params pcmk_host_list=b");
+    lab.inside("a", "stonith_admin --reboot b && ! sbd -d /dev/spare list | grep reset");
+    lab.wait_until(TIMEOUT, "a", RUNS);
+
+    let refusal = lab.expect_status("a", "lockstep cluster make-witness --force /dev/spare", 1);
+    assert!(refusal.contains("It is an SBD device"), "{refusal}");
+    let create = "sbd -d /dev/spare create";
+    let erase = "dd if=/dev/zero of=/dev/spare bs=4096 count=1 conv=fsync";
+    lab.inside("a", &format!("{erase} && lockstep cluster make-witness /dev/spare"));
+    assert!(lab.expect_status("a", create, 1).contains("It is a quorum disk"));
+    lab.inside("a", &format!("{erase} && mkfs.ext2 -q /dev/spare"));
+    let refusal = lab.expect_status("a", "lockstep cluster make-witness --force /dev/spare", 1);
+    assert!(refusal.contains("an existing filesystem (ext2)"), "{refusal}");
 }
 
 #[test]

@@ -87,6 +87,7 @@ impl Programs for SimulatedHost {
             let now = machine.boottime();
             machine.sbd.as_mut()?.handle(request, now);
             Some(Status {
+                devices: Vec::new(),
                 resets_after: self.rack.watchdog_timeout,
                 msgwait: None,
                 slot_name: None,

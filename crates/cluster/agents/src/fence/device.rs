@@ -79,6 +79,8 @@ pub struct Device {
     parameters: Attributes,
     ports: BTreeMap<String, String>,
     host_check: HostCheck,
+    /// The ids of the SBD disks that the target is known to read.
+    read_disks: BTreeSet<String>,
 }
 
 impl Device {
@@ -107,6 +109,7 @@ impl Device {
             id: id.to_owned(),
             program: program.to_owned(),
             parameters: parameters.clone(),
+            read_disks: BTreeSet::new(),
             ports,
             host_check: HostCheck::All,
         };
@@ -173,13 +176,39 @@ impl Device {
         self.program.ends_with("fence_sbd")
     }
 
+    /// The parameter that lists the disks, and its separator, if this is an agent of SBD.
+    fn sbd_parameter(&self) -> Option<(&'static str, &'static str)> {
+        match self.program.file_name().and_then(OsStr::to_str)? {
+            "fence_sbd" => Some(("devices", ",")),
+            "fence_external_sbd" => Some(("sbd_device", ";")),
+            _ => None,
+        }
+    }
+
+    pub fn uses_sbd(&self) -> bool {
+        self.sbd_parameter().is_some()
+    }
+
+    /// This device for a target that reads the SBD disks with the ids `read`. Unless it names disks, it gets those
+    /// `in_use` on this node, because SBD's file may have been edited since sbd started.
+    pub fn aimed_at_sbd_disks(&self, read: BTreeSet<String>, in_use: &[PathBuf]) -> Self {
+        let mut device = self.clone();
+        let Some((parameter, separator)) = self.sbd_parameter() else { return device };
+        device.read_disks = read;
+        if self.sbd_disks().is_empty() && !in_use.is_empty() {
+            let paths = Vec::from_iter(in_use.iter().map(|path| path.display().to_string()));
+            device.parameters.insert(parameter.to_owned(), paths.join(separator));
+        }
+        device
+    }
+
+    pub const fn read_disks(&self) -> &BTreeSet<String> {
+        &self.read_disks
+    }
+
     /// The disks that the parameters name, if this is an agent of SBD.
     pub fn sbd_disks(&self) -> Vec<PathBuf> {
-        let (parameter, separator) = match self.program.file_name().and_then(OsStr::to_str) {
-            Some("fence_sbd") => ("devices", ','),
-            Some("fence_external_sbd") => ("sbd_device", ';'),
-            _ => return Vec::new(),
-        };
+        let Some((parameter, separator)) = self.sbd_parameter() else { return Vec::new() };
         let listed = self.get(parameter).unwrap_or_default().split(separator).map(str::trim);
         listed.filter(|path| !path.is_empty()).map(PathBuf::from).collect()
     }

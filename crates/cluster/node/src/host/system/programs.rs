@@ -125,7 +125,10 @@ impl FenceAgents for System {
         target_id: Option<NodeId>,
         timeout: Duration,
     ) -> Result<(), FenceError> {
-        cluster_sbd::check_addressed_disks(&device.sbd_disks()).map_err(FenceError::Misdirected)?;
+        if device.uses_sbd() {
+            cluster_sbd::check_addressed_disks(device.sbd_disks(), device.read_disks())
+                .map_err(FenceError::Misdirected)?;
+        }
         if device.is_fence_sbd() {
             cluster_sbd::check_slot_is_read(device.sbd_disks(), device.addressed_port(target))
                 .map_err(FenceError::Misdirected)?;

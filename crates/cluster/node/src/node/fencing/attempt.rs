@@ -176,7 +176,10 @@ impl Fencer {
     pub(super) fn execute_here(&self, step: &Step) -> StepResult {
         match &step.means {
             Means::Device(id) => match self.devices().get(id, self.node.own_name()) {
-                Some(device) => self.runner.run(device, step),
+                Some(device) => {
+                    let device = self.node.state().aim(device, step.target_id);
+                    self.runner.run(&device, step)
+                }
                 None => StepResult::Declined,
             },
             Means::Method(index) => {

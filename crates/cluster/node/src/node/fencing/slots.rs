@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_agents::fence::Device;
 use cluster_format::NodeId;
 use cluster_sbd::protocol::Status;
 use observe::{Subject, condition};
@@ -53,6 +54,13 @@ impl Node {
 }
 
 impl State {
+    /// Tells a device what the running watchers of this node and of its `target` read.
+    pub(super) fn aim(&self, device: &Device, target: Option<NodeId>) -> Device {
+        let slot = target.and_then(|node| self.fencing.slots.get(&node)?.as_ref());
+        let in_use = self.fencing.sbd.as_ref().map_or(&[][..], |status| &status.devices);
+        device.aimed_at_sbd_disks(slot.map(|slot| slot.disks.clone()).unwrap_or_default(), in_use)
+    }
+
     /// Each device whose messages from `sender` a node is known not to read, with the reason.
     pub(super) fn unread_devices(&self, node: NodeId, sender: NodeId) -> BTreeMap<String, String> {
         let name = self.name_of(node);
