@@ -5,7 +5,6 @@ mod arguments;
 mod configure;
 mod edit;
 mod node;
-mod removal;
 mod resource;
 mod session;
 mod shell;
@@ -82,7 +81,8 @@ fn settle() -> CommandResult {
 
 /// The state of the cluster once it has settled, or `None` for a CIB file.
 fn settled_snapshot() -> CommandResult<Option<Snapshot>> {
-    if manager::file().is_some() {
+    if let Some(file) = manager::file() {
+        eprintln!("WARNING: only {} has changed, so there is nothing to wait for", file.display());
         return Ok(None);
     }
     settle()?;
@@ -152,6 +152,6 @@ fn delegate(
 ) -> CommandResult {
     match tool(arguments.into_iter().map(OsString::from).collect()) == ExitCode::SUCCESS {
         true => Ok(()),
-        false => Err("the command failed".into()),
+        false => Err("the message above has the outcome".into()),
     }
 }

@@ -101,10 +101,16 @@ impl CommandLine {
             let configuration = shadow
                 .child("configuration")
                 .ok_or_else(|| Failure::new(exit::CONFIG, "the shadow has no <configuration>"))?;
-            manager::transact_live(|cib| {
+            let removed = manager::transact_live(|cib| {
+                let removed = crate::removal::removed_ids(cib, &shadow).join(", ");
                 *cib.child_mut("configuration") = configuration.clone();
-                Ok::<_, Failure>(())
+                Ok::<_, Failure>(removed)
             })?;
+            if !removed.is_empty() {
+                eprintln!(
+                    "WARNING: the commit has removed these resources, which the shadow lacks: {removed}"
+                );
+            }
         } else if let Some(name) = &self.delete {
             let path = manager::shadow_file(name);
             std::fs::remove_file(&path)

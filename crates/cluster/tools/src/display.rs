@@ -33,6 +33,6 @@ pub use xml::status_xml;
 pub fn print_status() -> Result<(), LoadError> {
     let snapshot = Snapshot::load_with_history()?;
     cli::print(status_text(&snapshot, &Options::full()));
-    snapshot.warn_of_detached(None);
+    snapshot.warn_of_detached();
     Ok(())
 }

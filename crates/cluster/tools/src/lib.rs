@@ -31,10 +31,12 @@ mod manager;
 pub mod ocf;
 mod quorumtool;
 mod refused_options;
+mod removal;
 mod restarting;
 mod simulation;
 mod stonith_admin;
 mod tool;
+mod unconfirmed;
 
 use std::error::Error;
 use std::fmt::Display;

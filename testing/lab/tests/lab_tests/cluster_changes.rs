@@ -365,7 +365,7 @@ fn a_node_that_has_left_resources_running_is_removed_only_once_it_is_off() {
     edit(&lab, &["a", "b"], "s/name: c/name: d/; s/nodeid: 3/nodeid: 4/");
     refuses(&lab, "a", "c has left while unmanaged resources kept running there: db.");
     let output = lab.expect_status("a", "crm -w node standby c", 1);
-    assert!(output.contains("db may be active on c, which has left"), "{output}");
+    assert!(output.contains("db may still be active on c, which has left"), "{output}");
     lab.inside("b", "lockstep status | grep 'db.*left running on c'");
     for command in ["crm status", "crm resource status db", "crm_resource --locate -r db"] {
         lab.inside("b", &format!("{command} 2>&1 | grep 'db may still be active on c'"));

@@ -147,7 +147,7 @@ fn what_a_node_in_maintenance_leaves_running_is_neither_started_again_nor_forgot
     lab.wait_until(TIMEOUT, "b", "lockstep status | grep -q 'it waits for what was left running on a'");
     lab.inside("b", "crm configure show | sed 's/ db / other /' > /run/renamed");
     for renaming in ["crm configure rename db other", "crm configure load replace /run/renamed"] {
-        assert!(lab.expect_status("b", renaming, 1).contains("may be running on a"));
+        assert!(lab.expect_status("b", renaming, 1).contains("may still be active on a"));
     }
     assert!(lab.expect_status("b", "crm -w resource move db b", 1).contains("db is not running on b"));
     lab.inside("b", "crm resource clear db && test ! -e /run/db");
@@ -165,6 +165,32 @@ fn what_a_node_in_maintenance_leaves_running_is_neither_started_again_nor_forgot
 }
 
 #[test]
+fn a_node_stays_suspect_after_the_others_have_forgotten_what_it_runs() {
+    if !can_run("a_node_stays_suspect_after_the_others_have_forgotten_what_it_runs") {
+        return;
+    }
+    let lab = cluster("forgotten", 3);
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
+    lab.wait_until(TIMEOUT, "b", "crm -w configure property maintenance-mode=true");
+    ["a", "b", "c"].into_iter().for_each(|server| stop_daemon(&lab, server, "TERM"));
+    ["b", "c"].into_iter().for_each(|server| cluster::daemon(&lab, server, "cluster daemon"));
+    lab.wait_until(TIMEOUT, "b", "crm resource status db 2>&1 | grep -q 'db may still be active on a'");
+    assert!(lab.expect_status("b", "crm configure rename db other", 1).contains("may still be active on a"));
+}
+
+#[test]
+fn a_shadow_says_what_it_changes() {
+    if !can_run("a_shadow_says_what_it_changes") {
+        return;
+    }
+    let lab = cluster("shadow", 3);
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db && crm_shadow --batch --force --create draft");
+    lab.inside("a", "CIB_shadow=draft crm -w resource stop db 2>&1 | grep 'only .*shadow.draft has changed'");
+    lab.inside("a", &format!("crm -w configure <<END\nprimitive web {SLEEPER}\nEND"));
+    lab.inside("a", "crm_shadow --commit draft --force 2>&1 | grep 'which the shadow lacks: web$'");
+}
+
+#[test]
 fn a_resource_that_is_removed_while_its_node_is_away_is_stopped_there() {
     if !can_run("a_resource_that_is_removed_while_its_node_is_away_is_stopped_there") {
         return;
@@ -179,7 +205,7 @@ fn a_resource_that_is_removed_while_its_node_is_away_is_stopped_there() {
     lab.inside("b", "crm -w node standby c && crm node show c | grep standby");
     lab.wait_until(TIMEOUT, "b", "crm -w node maintenance a");
     stop_daemon(&lab, "a", "TERM");
-    lab.wait_until(TIMEOUT, "b", "crm configure delete db 2>&1 | grep -q 'may be running on a'");
+    lab.wait_until(TIMEOUT, "b", "crm configure delete db 2>&1 | grep -q 'may still be active on a'");
     lab.inside("b", "crm --force configure delete db");
     lab.wait_until(TIMEOUT, "b", "lockstep status | grep -q 'db.*left running on a'");
     cluster::daemon(&lab, "a", "cluster daemon");
@@ -283,6 +309,8 @@ fn a_running_resource_is_not_deleted_under_one_that_depends_on_it() {
     for (relation, id) in [("group site db web", "site"), ("order after Mandatory: db web", "after")] {
         lab.inside("a", &format!("crm -w configure <<END\nprimitive web {SLEEPER}\n{relation}\nEND"));
         assert!(lab.expect_status("a", "crm configure delete db", 1).contains("`web` depends on it"));
+        let refusal = lab.expect_status("a", "crm_resource --delete -r db -t primitive || exit 1", 1);
+        assert!(refusal.contains("`web` depends on it"), "{refusal}");
         lab.inside("a", &format!("EDITOR='sed -i /^[a-z]*.{id}/d' crm -w configure edit {id}"));
     }
     lab.inside("a", "crm -w configure delete db && test ! -e /run/db");

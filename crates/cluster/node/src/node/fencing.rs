@@ -51,7 +51,7 @@ const CLUSTER_CLIENT: &str = "lockstep-cluster";
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum FencingError {
     #[error(
-        "no fence device is configured for this node: add a resource of class stonith, or a fence method in cluster.conf"
+        "no fence device is configured for this node: add or start a resource of class stonith, or add a fence method in cluster.conf"
     )]
     NoDevice,
     #[error("`{0}` is not a node of this cluster")]

@@ -264,7 +264,7 @@ fn print_locations(snapshot: &Snapshot, ids: &[String]) -> CommandResult {
             cli::print(format!("resource {id} is NOT running\n"));
         }
         nodes.iter().for_each(|node| cli::print(format!("resource {id} is running on: {node}\n")));
-        snapshot.warn_of_detached(Some(&id));
+        snapshot.unconfirmed(&id).iter().for_each(|it| eprintln!("WARNING: {it}"));
     }
     Ok(())
 }

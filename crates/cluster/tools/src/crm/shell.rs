@@ -94,7 +94,7 @@ impl Shell {
         let mut after = before.clone();
         self.apply(&mut after)?;
         if !self.options.force {
-            super::removal::check(&before, &after)?;
+            crate::removal::check(&before, &after, "crm --force")?;
         }
         Ok(spelling::check(&before, &after, self.options.force)?)
     }

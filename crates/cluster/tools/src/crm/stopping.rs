@@ -6,6 +6,7 @@ use cluster_model::Configuration;
 use super::{settled_snapshot, unmonitored};
 use crate::CommandResult;
 use crate::display::Snapshot;
+use crate::unconfirmed;
 
 /// What a command has told the cluster to stop.
 #[derive(Clone, Copy)]
@@ -69,14 +70,8 @@ impl Stop<'_> {
             let covered = report.iter().filter(|(id, _)| self.covers(configuration, id, node));
             lines.extend(covered.filter_map(|(id, instance)| why_active(snapshot, id, node, instance)));
         }
-        let unaccounted = &status.awaiting_fencing | &status.unaccounted;
-        let unclean = status.unclean.keys().map(|node| (node, &unaccounted, "is not fenced yet"));
-        let detached = status.detached.iter().map(|(node, ids)| (node, ids, "has left without stopping it"));
-        for (node, ids, why) in unclean.chain(detached) {
-            let covered = ids.iter().filter(|id| self.covers(configuration, id, node));
-            lines.extend(covered.map(|id| {
-                format!("{id} may be active on {node}, which {why}. If {node} is off, run `lockstep cluster confirm-off {node}`")
-            }));
+        for it in unconfirmed::all(status).filter(|it| self.covers(configuration, it.primitive, it.node)) {
+            lines.push(format!("{it}. If {0} is off, run `lockstep cluster confirm-off {0}`", it.node));
         }
         lines
     }

@@ -126,8 +126,13 @@ pub fn delete(context: &Context<'_>) -> Result<(), Failure> {
         .as_deref()
         .ok_or_else(|| Failure::not_found("You need to specify a resource type with -t"))?;
     manager::transact(|cib| {
+        let before = cib.clone();
         remove(cib.child_mut("configuration").child_mut("resources"), tag, id);
-        Ok(())
+        if context.line.force || manager::file().is_some() {
+            return Ok(());
+        }
+        crate::removal::check(&before, cib, "--force")
+            .map_err(|why| Failure::new(exit::UNSAFE, why.to_string()))
     })
 }
 

@@ -15,6 +15,7 @@ use super::options::Options;
 use super::view::{View, descendants};
 use crate::daemon::RequestError;
 use crate::tool::{Failure, exit};
+use crate::unconfirmed::{self, Unconfirmed};
 use crate::{fencing, manager};
 
 /// The largest CIB that is read from a file or a pipe.
@@ -233,19 +234,17 @@ impl Snapshot {
         all.filter(|resource| resource.id == id || resource.name == id).collect()
     }
 
-    /// Warns on standard error of each primitive that an absent node has left running, or only of those of the resource
-    /// `id`. Pacemaker's formats, which programs parse, can only show it as stopped.
-    pub fn warn_of_detached(&self, id: Option<&str>) {
-        let is_meant = |own: &&String| {
-            id.is_none_or(|id| {
-                self.configuration().primitives_of(id).iter().any(|primitive| primitive.id == **own)
-            })
-        };
-        for (node, running) in self.daemon.iter().flat_map(|daemon| &daemon.detached) {
-            for own in running.iter().filter(is_meant) {
-                eprintln!("WARNING: {own} may still be active on {node}, which has left without stopping it");
-            }
-        }
+    /// Warns on standard error of each primitive that an absent node has left running. Pacemaker's formats, which programs
+    /// parse, can only show it as stopped.
+    pub fn warn_of_detached(&self) {
+        self.daemon.iter().flat_map(unconfirmed::left_running).for_each(|it| eprintln!("WARNING: {it}"));
+    }
+
+    /// The primitives of the resource `id` that may be active on an absent node.
+    pub fn unconfirmed(&self, id: &str) -> Vec<Unconfirmed<'_>> {
+        let primitives = self.configuration().primitives_of(id);
+        let all = self.daemon.iter().flat_map(unconfirmed::all);
+        all.filter(|it| primitives.iter().any(|primitive| primitive.id == it.primitive)).collect()
     }
 
     /// What the cluster's own scheduler is given.

@@ -32,8 +32,15 @@ fn dependents<'a>(configuration: &'a Configuration, id: &str) -> Vec<&'a Primiti
     dependents
 }
 
-pub fn check(before: &Element, after: &Element) -> CommandResult {
-    if primitive_ids(before).is_subset(&primitive_ids(after)) {
+/// The ids of the primitives that only `before` has.
+pub fn removed_ids<'a>(before: &'a Element, after: &Element) -> Vec<&'a str> {
+    let kept = primitive_ids(after);
+    primitive_ids(before).into_iter().filter(|id| !kept.contains(id)).collect()
+}
+
+/// `force` is the option that skips this check, for messages.
+pub fn check(before: &Element, after: &Element, force: &str) -> CommandResult {
+    if removed_ids(before, after).is_empty() {
         return Ok(());
     }
     let snapshot = Snapshot::load()?;
@@ -46,13 +53,8 @@ pub fn check(before: &Element, after: &Element) -> CommandResult {
             continue;
         }
         // Only the id keeps the service from starting a second time, also under a name that is defined later.
-        let mut detached = snapshot.daemon().into_iter().flat_map(|daemon| &daemon.detached);
-        if let Some((node, _)) = detached.find(|(_, running)| running.contains(id)) {
-            return Err(format!(
-                "`{id}` may be running on {node}, which has left without stopping it: wait for that node and stop it \
-                 first, or use `crm --force`"
-            )
-            .into());
+        if let Some(it) = snapshot.unconfirmed(id).first() {
+            return Err(format!("{it}: wait for that node and stop it first, or use `{force}`").into());
         }
         if !is_running(id) {
             continue;
@@ -64,7 +66,7 @@ pub fn check(before: &Element, after: &Element) -> CommandResult {
         };
         if let Some(Primitive { id: successor, .. }) = new.primitives().find(is_successor) {
             return Err(format!(
-                "`{id}` is running, and would become `{successor}`: stop it first, or use `crm --force`"
+                "`{id}` is running, and would become `{successor}`: stop it first, or use `{force}`"
             )
             .into());
         }
@@ -72,7 +74,7 @@ pub fn check(before: &Element, after: &Element) -> CommandResult {
             |dependent: &&Primitive| new.primitive(&dependent.id).is_some() && is_running(&dependent.id);
         if let Some(Primitive { id: dependent, .. }) = dependents(old, id).into_iter().find(is_left_behind) {
             return Err(format!(
-                "`{id}` is running, and `{dependent}` depends on it: stop it first, or use `crm --force`"
+                "`{id}` is running, and `{dependent}` depends on it: stop it first, or use `{force}`"
             )
             .into());
         }
