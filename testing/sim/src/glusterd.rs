@@ -13,6 +13,7 @@ mod host;
 mod machine;
 mod network;
 mod recovery;
+mod refounding;
 mod replicas;
 mod steps;
 mod variations;
@@ -101,6 +102,10 @@ fn play_variations(world: &mut World) {
         if !recovery::restore(world) {
             return;
         }
+    }
+    if world.rng.chance(25) {
+        refounding::play(world);
+        recovery::restore(world);
     }
 }
 

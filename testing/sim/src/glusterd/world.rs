@@ -155,6 +155,24 @@ impl World {
 
     /// Turns a machine on, and starts its daemon, unless that has happened.
     pub fn boot(&mut self, at: usize) {
+        self.start_daemon(at, false);
+    }
+
+    /// Restarts a daemon with `--force-new-pool`. Its log is the one that counts from then on.
+    pub fn refound(&mut self, at: usize) {
+        self.trace(|| format!("{}: --force-new-pool", machine::name(at)));
+        self.kill_daemon(at);
+        self.start_daemon(at, true);
+        let manager = |world: &Self| world.site.machine(at, |machine| machine.manager.clone());
+        self.run_until(COMMAND_NS_MAX, |world| manager(world).is_some());
+        self.history.clear();
+        match manager(self) {
+            Some(manager) => self.site.latest.with(|latest| *latest = manager.pool()),
+            None => self.check(Err("--force-new-pool does not end".into())),
+        }
+    }
+
+    fn start_daemon(&mut self, at: usize, force_new_pool: bool) {
         let (root, has_daemon) = self.site.machine(at, |machine| {
             machine.is_off = false;
             (machine.root.clone(), machine.process.is_some())
@@ -174,7 +192,8 @@ impl World {
         let site = Arc::clone(&self.site);
         let process = self.scheduler.start(&machine::name(at), 1000, move || {
             let host = Arc::new(SimulatedHost::new(Arc::clone(&site), at));
-            let manager = Manager::start(settings, host, false).unwrap_or_else(|error| panic!("{error:#}"));
+            let manager =
+                Manager::start(settings, host, force_new_pool).unwrap_or_else(|error| panic!("{error:#}"));
             site.machine(at, |machine| {
                 machine.id = manager.id();
                 machine.manager = Some(Arc::new(manager));
