@@ -77,6 +77,7 @@ impl BrickSupervisor {
         admission::check_start(&self.local, volume, brick).map_err(io::Error::other)?;
         let record = ServiceRecord::new(&self.local, volume.id, brick);
         record.forget_predecessor()?;
+        record.disown_copies();
         record.end_reset()?;
         let pool = self.local.pool();
         let is_shared = implementation == Implementation::Lockstep && multiplexing::is_on(&pool);

@@ -245,7 +245,9 @@ impl Commands {
                 )?;
                 return Ok(Response::Done { remark });
             }
-            Request::Heal { volume, is_full } => self.healing.heal(&pool, &volume, is_full)?,
+            Request::Heal { volume, is_full } => {
+                return self.healing.heal(&pool, &volume, is_full).map(|remark| Response::Done { remark });
+            }
             Request::SetHealing { volume, what, is_on } => {
                 self.proposer.propose(&pool, Change::SetHealing { volume, what, is_on })?;
             }

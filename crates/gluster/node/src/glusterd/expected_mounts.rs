@@ -103,7 +103,7 @@ pub fn require_disk(system: &dyn Host, host: &str, path: &str) -> Result<(), Ref
         None => Ok(()),
         Some(ExpectedMount { point, named_in }) => Refusal::new(format!(
             "The disk of the brick {host}:{path} is not mounted: {} names a file system for {point}. Run 'mount \
-             {point}' on {host}, or remove that entry if the disk is gone for good",
+             {point}' on {host}, or remove that entry if the brick is to be on the file system above",
             named_in.display(),
             point = point.display(),
         )),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use gluster_api::{BrickSpec, ProcessRole, ProcessStatus, Refusal};
+use gluster_api::{BrickSpec, ProcessRole, Refusal};
 use gluster_engine::pool::Pool;
 use gluster_format::crawl::CrawlEvent;
 use uuid::Uuid;
@@ -25,8 +25,8 @@ impl Healing {
         Self { servers, queries }
     }
 
-    /// Triggers an index crawl or a full crawl on the self-heal daemons of every set.
-    pub fn heal(&self, pool: &Pool, name: &str, is_full: bool) -> Result<(), Refusal> {
+    /// Triggers an index crawl or a full crawl on the self-heal daemons of every set. Returns a remark if a brick is down.
+    pub fn heal(&self, pool: &Pool, name: &str, is_full: bool) -> Result<Option<String>, Refusal> {
         let volume = pool.volume(name)?;
         volume.require_self_heal()?;
         let begins = |server: Uuid, sets: Vec<u32>| {
@@ -52,19 +52,14 @@ impl Healing {
             }
             sets_by_server.into_iter().filter(|(server, sets)| begins(*server, sets.clone())).count() > 0
         };
-        if has_begun {
-            return Ok(());
-        }
-        let is_down =
-            |process: &&ProcessStatus| process.pid.is_none() && matches!(process.role, ProcessRole::Brick(_));
-        if let Some(ProcessStatus { role: ProcessRole::Brick(brick), .. }) =
-            self.queries.processes_of(volume, false).iter().find(is_down)
-        {
-            return Refusal::new(format!(
-                "Brick {brick} is not running: it is healed once it has been started."
-            ));
-        }
-        Refusal::new(NO_DAEMON)
+        let down =
+            self.queries.processes_of(volume, false).into_iter().find_map(|process| match process.role {
+                ProcessRole::Brick(brick) if process.pid.is_none() => {
+                    Some(format!("Brick {brick} is not running: it is healed once it has been started."))
+                }
+                _ => None,
+            });
+        if has_begun { Ok(down) } else { Refusal::new(down.unwrap_or_else(|| NO_DAEMON.to_owned())) }
     }
 
     /// The recent crawls of every brick. The list is empty for a brick whose daemon does not reply.

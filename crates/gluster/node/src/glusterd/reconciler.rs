@@ -155,7 +155,11 @@ impl Reconciler {
             served.into_iter().flat_map(|volume| &volume.bricks).map(Brick::to_string).collect();
         for brick in self.local.bricks(old).filter(|brick| !still_served.contains(&brick.to_string())) {
             self.quota.stop_crawls(old, brick);
+            let was_running = self.processes.brick(&old.name, brick).is_some();
             self.processes.stop_brick(&old.name, brick);
+            if was_running && new.is_some_and(|new| new.bricks.contains(brick)) {
+                ServiceRecord::new(&self.local, old.id, brick).disown_copies();
+            }
         }
         for brick in old.bricks.iter().filter(|brick| {
             new.is_some_and(|new| new.bricks.iter().all(|kept| kept.to_string() != brick.to_string()))

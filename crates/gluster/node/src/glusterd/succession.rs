@@ -37,7 +37,7 @@ impl Successor {
     pub fn describe(&self, pool: &Pool) -> String {
         let name =
             pool.peer(self.server).map_or_else(|| self.server.to_string(), |peer| peer.name().to_owned());
-        format!("{name} has a new pool since --force-new-pool, which this server has not joined")
+        format!("{name} is in a new pool since --force-new-pool, which this server has not joined")
     }
 
     fn replaces(&self, pool: &Pool) -> bool {

@@ -63,7 +63,10 @@ fn execute_and_format(
     hint: &str,
 ) -> Result<String, Failure> {
     match gluster.execute(request)? {
-        Ok(_) => Ok(format!("{title} on volume {name} has been successful {hint}\n")),
+        Ok(remark) => {
+            remark.inspect(|remark| eprintln!("{remark}"));
+            Ok(format!("{title} on volume {name} has been successful {hint}\n"))
+        }
         Err(refusal) => {
             Err(Failure::Refused(format!("{title} on volume {name} has been unsuccessful:\n{refusal}")))
         }

@@ -67,6 +67,54 @@ fn a_replaced_disk_returns_only_as_the_last_copy() {
 }
 
 #[test]
+fn a_copy_is_outdated_once_its_original_has_served_again() {
+    if !can_run("a_copy_is_outdated_once_its_original_has_served_again") {
+        return;
+    }
+    let lab = pairs_with_files("outdated-copy", 2);
+    let copy = "cp -a /bricks/2 /bricks/copy";
+    for (before_writes, after_writes) in [
+        (
+            format!("{GLUSTER} {START_RESET} && {copy} && {GLUSTER} volume start v force"),
+            "pkill -9 -f '[g]lusterfsd.*bricks-2'",
+        ),
+        (copy.to_owned(), "gluster --mode=script volume stop v"),
+    ] {
+        lab.inside("a", &format!("{before_writes} && : > /var/log/glusterfs/glusterd.log"));
+        write_files(&lab, "new");
+        lab.inside("a", &format!("{after_writes}; sleep 1; cd /bricks && mv 2 original && mv copy 2"));
+        lab.expect_status("a", "gluster volume start v force", 1);
+        lab.wait_until(
+            TIMEOUT,
+            "a",
+            "grep 'is not the directory that last served' /var/log/glusterfs/glusterd.log",
+        );
+        lab.inside("a", "cd /bricks && rm -r 2 && mv original 2 && gluster volume start v force");
+    }
+}
+
+#[test]
+fn the_manuals_copy_from_former_disks_leaves_out_link_files() {
+    let manual = include_str!("../../../../../docs/gluster-bricks.md");
+    let mut blocks = manual.split("```sh\n").filter_map(|block| block.split_once("```"));
+    let (script, _) = blocks.find(|(script, _)| script.contains("rsync")).unwrap();
+    let top = std::env::temp_dir().join(format!("lockstep-former-disks-{}", std::process::id()));
+    let restore =
+        |disk: &str| script.replace("OLD_BRICK", &format!("$top/{disk}")).replace("MOUNT", "$top/mount");
+    let whole = format!(
+        "set -e; top={}; trap 'rm -r $top' EXIT; mkdir -p $top/1/d $top/1/.glusterfs $top/2/d $top/mount/d; cd $top
+         touch 1/link 1/d/moved 1/.glusterfs/handle; chmod 1000 1/link 1/d/moved; echo whole > 2/d/moved
+         echo old > 2/d/kept; echo new > mount/d/kept
+         {}\n{}\ncd $top/mount; ls -A; cat d/moved d/kept",
+        top.display(),
+        restore("1"),
+        restore("2")
+    );
+    let output = std::process::Command::new("sh").args(["-c", &whole]).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "d\nwhole\nnew\n", "{output:?}");
+}
+
+#[test]
 fn swapped_bricks_do_not_start() {
     if !can_run("swapped_bricks_do_not_start") {
         return;

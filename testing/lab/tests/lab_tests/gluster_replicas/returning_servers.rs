@@ -215,7 +215,7 @@ fn a_former_majority_does_not_undo_a_new_pool() {
     for server in ["b", "c"] {
         lab.inside(server, START_GLUSTERD);
     }
-    lab.wait_until(TIMEOUT, "b", "lockstep status | grep 'a has a new pool since --force-new-pool'");
+    lab.wait_until(TIMEOUT, "b", "lockstep status | grep 'a is in a new pool since --force-new-pool'");
     let output = lab.expect_status("b", "gluster volume create rival b:/bricks/r force", 1);
     assert!(output.contains("probe this server from there"), "{output}");
     lab.wait_until(TIMEOUT, "a", "lockstep status | grep 'b has not been probed since --force-new-pool'");
@@ -270,6 +270,6 @@ fn a_former_majority_heals_nothing_into_a_new_pool() {
     lab.wait_until(TIMEOUT, "b", is_stopped);
     lab.inside("a", STOP_GLUSTERD);
     lab.inside("b", &format!("{STOP_GLUSTERD}; {START_GLUSTERD} && sleep 5 && {is_stopped}"));
-    assert!(lab.expect_status("b", "lockstep status", 2).contains("a has a new pool"));
+    assert!(lab.expect_status("b", "lockstep status", 2).contains("a is in a new pool"));
     assert_eq!([files("a"), files("b")], ["f:current\nh:current\n", "f:former\ng:former\n"]);
 }

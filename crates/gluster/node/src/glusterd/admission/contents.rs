@@ -87,7 +87,7 @@ fn origin(local: &LocalServer, volume_id: Uuid, brick: &Brick, has_entries: bool
         return Origin::FlawedCopy(omission);
     }
     match (Stamp::of_directory(volume_id, brick), ServiceRecord::new(local, volume_id, brick).read()) {
-        (Some(found), Some(recorded)) if found == recorded => Origin::Current,
+        (Some(found), Some(recorded)) if found.matches(&recorded) => Origin::Current,
         (Some(found), _) if has_entries && found.brick_id != brick.id => Origin::OtherBrick(found.brick_name),
         (_, Some(_)) => Origin::Superseded,
         (_, None) => Origin::Unrecorded,

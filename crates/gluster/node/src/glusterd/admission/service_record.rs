@@ -22,17 +22,24 @@ use crate::place::Place;
 
 const STAMP_BYTES_MAX: u64 = 16 << 10;
 
-#[derive(Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Deserialize, Serialize)]
 pub(super) struct Stamp {
     volume_id: Uuid,
     pub brick_id: String,
     /// `HOST:PATH`, for messages.
     pub brick_name: String,
-    /// Differs for each directory that serves as the brick.
+    /// Changes whenever the brick starts or is stopped, so that it tells the directory from its earlier copies.
     serial: Uuid,
+    /// The serial that the server had when this one was drawn. The server keeps that if it fails to store the new one.
+    predecessor: Option<Uuid>,
 }
 
 impl Stamp {
+    /// Whether this stamp of a directory is the latest that the server has `recorded`.
+    pub fn matches(&self, recorded: &Self) -> bool {
+        self.serial == recorded.serial || self.predecessor == Some(recorded.serial)
+    }
+
     pub fn of_directory(volume_id: Uuid, brick: &Brick) -> Option<Self> {
         Self::read(&stamp_file(brick), volume_id)
     }
@@ -69,7 +76,8 @@ impl<'a> ServiceRecord<'a> {
     }
 
     fn is_current(&self) -> bool {
-        self.read().is_some_and(|stamp| Some(stamp) == Stamp::of_directory(self.volume_id, self.brick))
+        let found = Stamp::of_directory(self.volume_id, self.brick);
+        found.zip(self.read()).is_some_and(|(found, recorded)| found.matches(&recorded))
     }
 
     /// Removes the record if it is of another directory than the one at the brick's path.
@@ -142,7 +150,7 @@ impl<'a> ServiceRecord<'a> {
         }
     }
 
-    /// Gives the directory of a stopped brick a new stamp, so that no copy from the time when it ran passes for it.
+    /// Gives the directory of a stopped brick a new stamp, so that no earlier copy passes for it.
     pub fn disown_copies(&self) {
         if self.is_current() {
             self.log_failure(self.stamp());
@@ -166,6 +174,7 @@ impl<'a> ServiceRecord<'a> {
             brick_id: self.brick.id.clone(),
             brick_name: self.brick.to_string(),
             serial: random::uuid(),
+            predecessor: self.read().map(|recorded| recorded.serial),
         })?;
         write_atomically(&stamp_file(self.brick), &stamp, 0o600)?;
         fs::create_dir_all(&self.store)?;
