@@ -22,7 +22,7 @@ use units::Instant;
 
 use crate::action_type::ActionType;
 use crate::task::Task;
-use crate::{Time, primitive_id};
+use crate::{Time, management, primitive_id};
 use gate::{Components, Gate};
 pub use member::MemberReport;
 use member::{Issued, Member, News};
@@ -413,7 +413,7 @@ impl Controller {
                 let mut issued = self.members.get(&node).into_iter().flat_map(Member::issued);
                 let is_repeated = is_unfencing(&task) && issued.any(|own| is_unfencing(&own.task));
                 drop(issued);
-                if self.exceeds_promoted_max(&node, &task) {
+                if self.exceeds_promoted_max(&node, &task) || self.undermines_unmanaged(&node, &task) {
                     continue;
                 }
                 let is_frozen =
@@ -437,6 +437,22 @@ impl Controller {
                 outputs.push(Output::Task { node, number, task });
             }
         }
+    }
+
+    /// Pacemaker stops a resource under an unmanaged one that an order constraint ties to it. Without quorum that is right,
+    /// because another partition may take over.
+    fn undermines_unmanaged(&self, node: &str, task: &Task) -> bool {
+        let left = match task.action_type() {
+            Some(ActionType::Stop) => Level::Started,
+            Some(ActionType::Demote) => Level::Promoted,
+            _ => return false,
+        };
+        let Some((id, member)) = task.resource().zip(self.latest(node)).filter(|_| self.has_quorum) else {
+            return false;
+        };
+        // The node's maintenance would have prevented the task.
+        let is_managed = |id: &str| management::is_managed(&self.configuration, id, &Attributes::new());
+        management::is_needed_by_unmanaged(&self.configuration, &member.report, (id, left), is_managed)
     }
 
     /// After a failed demotion and a failed stop, the history no longer tells the scheduler that an instance is promoted.

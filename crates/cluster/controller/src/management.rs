@@ -1,6 +1,9 @@
 //! Whether the cluster may act on a resource on a node. `node` holds the node's attributes.
 
-use cluster_model::{Attributes, Configuration};
+use cluster_manager_api::{Condition, Level, Report};
+use cluster_model::{Attributes, Configuration, Dependent};
+
+use crate::primitive_id;
 
 pub fn is_node_in_maintenance(node: &Attributes) -> bool {
     let is_true =
@@ -35,4 +38,24 @@ pub(crate) fn is_managed(configuration: &Configuration, id: &str, node: &Attribu
         None => stops_orphans(configuration),
     };
     is_allowed && !is_paused(configuration, id, node)
+}
+
+/// Whether an unmanaged resource in a node's `report` needs the healthy resource `id` to stay at `level` there. A stop
+/// under it would probably fail, and get the node fenced.
+pub fn is_needed_by_unmanaged(
+    configuration: &Configuration,
+    report: &Report,
+    (id, level): (&str, Level),
+    is_managed: impl Fn(&str) -> bool,
+) -> bool {
+    let is_active = |id: &str| {
+        report.iter().any(|(own, instance)| primitive_id(own) == id && instance.level > Level::Stopped)
+    };
+    let needs = |Dependent { primitive, needs_promotion }: &Dependent<'_>| {
+        (*needs_promotion || level == Level::Started)
+            && !is_managed(&primitive.id)
+            && is_active(&primitive.id)
+    };
+    report.get(id).is_some_and(|instance| instance.condition == Condition::Good && instance.level >= level)
+        && configuration.dependents(primitive_id(id)).iter().any(needs)
 }

@@ -10,6 +10,7 @@ mod call;
 mod components;
 mod configuration;
 mod constraint;
+mod dependents;
 pub mod digest;
 pub mod exit_code;
 pub mod host_map;
@@ -29,6 +30,7 @@ pub use constraint::{
     Colocation, ConstraintSide, Discovery, Location, LocationScore, Order, OrderKind, OrderSide,
     OrderedAction,
 };
+pub use dependents::Dependent;
 pub use operation::{OnFail, Operation};
 pub use options::{ClusterOptions, HealthStrategy, NoQuorumPolicy, PlacementStrategy};
 pub use resource::{

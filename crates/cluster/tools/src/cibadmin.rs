@@ -172,6 +172,9 @@ impl CommandLine {
                 self.xml_pipe,
                 exit::CONFIG,
             )?;
+            if self.force {
+                manager::overrule_safeguard();
+            }
             manager::transact(|cib| self.edit(cib, input.as_ref()))?;
         }
         Ok(())

@@ -46,6 +46,9 @@ pub fn crm(args: Vec<OsString>) -> ExitCode {
         .iter()
         .filter(|name| *name != "live")
         .for_each(|name| manager::use_file(&manager::shadow_file(name)));
+    if line.options.force {
+        manager::overrule_safeguard();
+    }
     let mut shell = Shell::new(line.options);
     let done: CommandResult = match (&line.level, &line.file) {
         (Some(level), None) if level.entered().is_none() => shell.run(level).and_then(|()| shell.commit()),

@@ -1,5 +1,6 @@
 //! `crm_shadow`: copies of the CIB in which changes are prepared. crmsh's `cib` commands use them.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -84,6 +85,11 @@ fn load(name: &str) -> Result<Element, Failure> {
     Ok(tool::read_xml(Some(&path), None, false, exit::NO_SUCH_OBJECT)?.unwrap_or_default())
 }
 
+fn primitive_ids(cib: &Element) -> BTreeSet<&str> {
+    let elements = cib.all("configuration").flat_map(Element::descendants);
+    elements.filter(|element| element.name == "primitive").map(Element::id).collect()
+}
+
 impl CommandLine {
     fn execute(&self, output: &mut Output) -> Result<(), Failure> {
         if self.diff || self.all {
@@ -102,7 +108,7 @@ impl CommandLine {
                 .child("configuration")
                 .ok_or_else(|| Failure::new(exit::CONFIG, "the shadow has no <configuration>"))?;
             let removed = manager::transact_live(|cib| {
-                let removed = crate::removal::removed_ids(cib, &shadow).join(", ");
+                let removed = Vec::from_iter(&primitive_ids(cib) - &primitive_ids(&shadow)).join(", ");
                 *cib.child_mut("configuration") = configuration.clone();
                 Ok::<_, Failure>(removed)
             })?;

@@ -36,6 +36,8 @@ pub enum RequestError {
     File { path: PathBuf, reason: String },
     #[error("{0} is unsupported")]
     Unsupported(String),
+    #[error("{0}, or give --force to crm, cibadmin or crm_resource")]
+    Unsafe(String),
     #[error("Update was older than existing configuration")]
     Older,
 }

@@ -31,7 +31,6 @@ mod manager;
 pub mod ocf;
 mod quorumtool;
 mod refused_options;
-mod removal;
 mod restarting;
 mod simulation;
 mod stonith_admin;

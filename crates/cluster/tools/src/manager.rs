@@ -2,6 +2,7 @@
 //! environment names.
 
 mod cib_file;
+mod safeguard;
 mod status_change;
 
 use std::time::{Duration, Instant};
@@ -11,8 +12,10 @@ use cluster_manager_api::{Adjustment, Reply, Request, Status};
 use jiff::ZonedDateTime;
 
 use crate::daemon::{RequestError, connect};
+use crate::display::Source;
 use cib_file::CibFile;
 pub use cib_file::{file, shadow_file, use_file};
+pub use safeguard::{check_safety, overrule_safeguard};
 pub use status_change::attribute_request;
 
 /// How long a change is repeated while other changes overtake it, or the cluster is forming.
@@ -141,10 +144,11 @@ fn commit_live<T, E: From<RequestError>>(
     mut edit: impl FnMut(&mut Element) -> Result<T, E>,
 ) -> Result<T, E> {
     let (result, warnings) = with_retries(|| {
-        let current = cib_with_status(&status()?)?;
+        let status = status()?;
+        let current = cib_with_status(&status)?;
         let mut changed = current.clone();
         match edit(&mut changed) {
-            Ok(result) => Ok((Ok(result), submit(&current, changed, shown)?)),
+            Ok(result) => Ok((Ok(result), submit(status, &current, changed, shown)?)),
             failed => Ok((failed, Vec::new())),
         }
     })?;
@@ -177,8 +181,17 @@ fn with_retries<T>(mut attempt: impl FnMut() -> Result<T, RequestError>) -> Resu
 }
 
 /// Sends the daemon the requests that turn `current` into `changed`. Returns the warnings.
-fn submit(current: &Element, mut changed: Element, shown: Warnings) -> Result<Vec<String>, RequestError> {
+fn submit(
+    status: Status,
+    current: &Element,
+    mut changed: Element,
+    shown: Warnings,
+) -> Result<Vec<String>, RequestError> {
     let requests = status_change::requests(current, &changed)?;
+    if stored(current) != stored(&changed) {
+        let snapshot = Source::from_daemon(status).read(&ZonedDateTime::now());
+        check_safety(&snapshot.map_err(|why| RequestError::Refused(why.to_string()))?, &changed)?;
+    }
     let warnings = check(current, &mut changed, shown)?;
     let (before, after) = (stored(current).to_string(), stored(&changed).to_string());
     let configure = (before != after).then(|| Request::Configure { epoch: version(current)[1], cib: after });

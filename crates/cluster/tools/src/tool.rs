@@ -155,9 +155,9 @@ pub fn give_up_after(program: &'static str, timeout: Duration) {
 /// one is replaced only once its successor is whole.
 pub fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
     let former = path.metadata().ok();
-    // Such as /dev/stdout.
+    // A device such as /dev/stdout cannot be replaced, and pcs reads the result from an empty file that it keeps open.
     if path.starts_with("/dev") && !path.starts_with("/dev/shm")
-        || former.as_ref().is_some_and(|it| !it.is_file())
+        || former.as_ref().is_some_and(|it| !it.is_file() || it.len() == 0)
     {
         return std::fs::write(path, text);
     }

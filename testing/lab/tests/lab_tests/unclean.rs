@@ -311,9 +311,51 @@ fn a_running_resource_is_not_deleted_under_one_that_depends_on_it() {
         assert!(lab.expect_status("a", "crm configure delete db", 1).contains("`web` depends on it"));
         let refusal = lab.expect_status("a", "crm_resource --delete -r db -t primitive || exit 1", 1);
         assert!(refusal.contains("`web` depends on it"), "{refusal}");
+        let deletion = "cibadmin --delete --xml-text '<primitive id=\"db\"/>' || exit 1";
+        assert!(lab.expect_status("a", deletion, 1).contains("`web` depends on it"));
         lab.inside("a", &format!("EDITOR='sed -i /^[a-z]*.{id}/d' crm -w configure edit {id}"));
     }
     lab.inside("a", "crm -w configure delete db && test ! -e /run/db");
+}
+
+#[test]
+fn no_tool_takes_a_mount_from_under_its_service() {
+    if !can_run("no_tool_takes_a_mount_from_under_its_service") {
+        return;
+    }
+    let lab = cluster("safeguard", 3);
+    let mount = "ocf:heartbeat:Filesystem params device=none directory=/srv fstype=tmpfs";
+    lab.inside("a", &format!("crm -w configure <<END\nprimitive fs {mount}\ngroup site fs db\nEND"));
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db && touch /srv/file");
+    lab.inside("a", "cibadmin --query | sed 's/\"fs/\"data/g' > /run/renamed.xml");
+    for (command, objection) in [
+        ("cibadmin --replace --xml-file /run/renamed.xml".to_owned(), "would become `data`"),
+        (format!("crm configure primitive data {mount}"), "`data` would control the same thing"),
+        (
+            "crm configure <<END\nmodgroup site remove fs\nlocation away fs inf: b\nEND".to_owned(),
+            "`fs` would stop or move under `db`",
+        ),
+    ] {
+        let refusal = lab.expect_status("a", &format!("({command}\n) || exit 1"), 1);
+        assert!(refusal.contains(objection), "{command}: {refusal}");
+    }
+    lab.inside("a", "echo kept > /run/saved && ! crm configure save type:primitve /run/saved");
+    assert_eq!(lab.inside("a", "test -e /srv/file && cat /run/saved"), "kept\n");
+}
+
+#[test]
+fn nothing_stops_under_an_unmanaged_resource_that_is_ordered_after_it() {
+    if !can_run("nothing_stops_under_an_unmanaged_resource_that_is_ordered_after_it") {
+        return;
+    }
+    let lab = cluster("undermined", 3);
+    let web = format!("primitive web {SLEEPER}\ngroup site web\nlocation here site inf: a");
+    let base = "delete first second\nclone dbs db\norder after Mandatory: dbs site";
+    lab.inside("a", &format!("crm -w resource stop db && crm -w configure <<END\n{web}\n{base}\nEND"));
+    lab.inside("a", "crm -w resource start db && crm resource status web | grep 'on: a'");
+    lab.inside("a", "crm -w resource unmanage web");
+    assert!(lab.expect_status("a", "crm -w node standby a", 1).contains("web is still active on a"));
+    lab.inside("a", "test -e /run/db && crm -w resource manage web && test ! -e /run/db");
 }
 
 #[test]

@@ -213,6 +213,10 @@ fn render(cib: &Element, words: &[String]) -> CommandResult<String> {
 
 fn save(cib: &Element, words: &[String]) -> CommandResult {
     let (file, selection) = words.split_last().ok_or("`save` needs a file")?;
+    let (_, selectors) = selectors(selection);
+    if !selectors.is_empty() && crm::select(cib, &selectors).is_empty() {
+        return Err(format!("`{}` selects nothing, so {file} was not written", selectors.join(" ")).into());
+    }
     let text = render(cib, selection)?;
     crate::tool::write_private(Path::new(file), &text).map_err(|why| format!("{file}: {why}").into())
 }

@@ -93,8 +93,8 @@ impl Shell {
         let before = manager::query()?;
         let mut after = before.clone();
         self.apply(&mut after)?;
-        if !self.options.force {
-            crate::removal::check(&before, &after, "crm --force")?;
+        if manager::file().is_none() {
+            manager::check_safety(&crate::display::Snapshot::load()?, &after)?;
         }
         Ok(spelling::check(&before, &after, self.options.force)?)
     }

@@ -125,14 +125,12 @@ pub fn delete(context: &Context<'_>) -> Result<(), Failure> {
         .resource_type
         .as_deref()
         .ok_or_else(|| Failure::not_found("You need to specify a resource type with -t"))?;
+    if context.line.force {
+        manager::overrule_safeguard();
+    }
     manager::transact(|cib| {
-        let before = cib.clone();
         remove(cib.child_mut("configuration").child_mut("resources"), tag, id);
-        if context.line.force || manager::file().is_some() {
-            return Ok(());
-        }
-        crate::removal::check(&before, cib, "--force")
-            .map_err(|why| Failure::new(exit::UNSAFE, why.to_string()))
+        Ok(())
     })
 }
 

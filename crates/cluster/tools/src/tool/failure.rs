@@ -56,6 +56,7 @@ impl From<RequestError> for Failure {
             }
             RequestError::Edit(_) | RequestError::Findings(_) | RequestError::File { .. } => exit::CONFIG,
             RequestError::Unsupported(_) => exit::UNIMPLEMENTED,
+            RequestError::Unsafe(_) => exit::UNSAFE,
             RequestError::Older => exit::OLD,
         };
         Self { status, message }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_api::dlm::admin::{Reply, Request};
+use cluster_controller::management::is_needed_by_unmanaged;
 use cluster_controller::{Extent, Origin, primitive_id};
 use cluster_manager_api::{Condition, Level};
 use cluster_model::{Call, Definition};
@@ -87,11 +88,14 @@ impl ResourceService {
             if was_blocked {
                 threads::sleep(REPLY_GRACE);
             }
-            self.halt_remainder();
-            if !self.may_wait_for_unmanaged() {
-                return self.report_remainder();
+            let carries_unmanaged = self.state().carries_unmanaged();
+            if !(carries_unmanaged && self.may_stay()) {
+                self.halt_remainder();
+                if !self.may_wait_for_unmanaged() {
+                    return self.report_remainder();
+                }
+                self.state().is_halting = false;
             }
-            self.state().is_halting = false;
             tracing::warn!(
                 "the node stays in the cluster because an unmanaged resource needs one that has to stop; see `lockstep status`"
             );
@@ -101,12 +105,15 @@ impl ResourceService {
     /// Follows a halt. If no stop has failed, only an unmanaged dependent can have prevented one. Leaving now would get the
     /// node fenced, which ends that resource too.
     fn may_wait_for_unmanaged(&self) -> bool {
-        let has_write_lease = self.node.membership().has_write_lease;
         let state = self.state();
         let has_failed = state.executor.report().values().any(|own| own.condition == Condition::Stuck);
         let is_blocked = state.is_halting && !has_failed && state.awaits_commands();
         drop(state);
-        is_blocked && has_write_lease && !cluster_agents::is_shutting_down()
+        is_blocked && self.may_stay()
+    }
+
+    fn may_stay(&self) -> bool {
+        self.node.membership().has_write_lease && !cluster_agents::is_shutting_down()
     }
 
     /// The other nodes hold back only what they know to be left running here, and nothing monitors a stopped resource.
@@ -270,6 +277,16 @@ impl State {
         (self.is_evacuating && is_idle && self.awaits_commands() && !unmanaged.is_empty()).then(|| {
             format!("{} has yet to stop, and {} is unmanaged", managed.join(", "), unmanaged.join(", "))
         })
+    }
+
+    /// Whether the coordinator has yet to stop something here that an unmanaged resource needs.
+    fn carries_unmanaged(&self) -> bool {
+        let (report, is_managed) = (self.executor.report(), |id: &str| self.executor.is_managed(id));
+        let is_needed = |id: &String| {
+            is_managed(id)
+                && is_needed_by_unmanaged(self.cib.configuration(), &report, (id, Level::Started), is_managed)
+        };
+        self.awaits_commands() && report.keys().any(is_needed)
     }
 
     /// Whether the coordinator has yet to stop something here.

@@ -1,0 +1,139 @@
+//! Refuses a change of the CIB that would stop a running primitive under something that goes on using it, or lose track
+//! of one. Every tool's change passes through here.
+//!
+//! The cluster stops a primitive whose id disappears, and no longer knows what depended on it. Another one for the same
+//! mount, address or service is probed before that stop, so it even counts as running afterwards.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use cluster_cib::Element;
+use cluster_model::{Attributes, Configuration, Primitive, evaluate};
+use cluster_scheduler::{ActionKind, schedule};
+use jiff::ZonedDateTime;
+
+use crate::daemon::RequestError;
+use crate::display::Snapshot;
+
+/// The OCF agents whose primitives control the same thing if these parameters are equal.
+const IDENTIFYING_PARAMETERS: [(&str, &[&str]); 4] = [
+    ("Filesystem", &["device", "directory"]),
+    ("IPaddr", &["ip"]),
+    ("IPaddr2", &["ip"]),
+    ("drbd", &["drbd_resource"]),
+];
+
+static IS_OVERRULED: AtomicBool = AtomicBool::new(false);
+
+/// Turns the safeguard off for this process, as `--force` does.
+pub fn overrule_safeguard() {
+    IS_OVERRULED.store(true, Relaxed);
+}
+
+/// Whether the two are known to control the same mount, address, mirror or service.
+fn are_twins(one: &Primitive, other: &Primitive) -> bool {
+    if one.id == other.id || one.agent != other.agent || one.is_fence_device() {
+        return false;
+    }
+    let [first, second] = [one, other].map(|own| evaluate(&own.parameters, &Attributes::new()));
+    let is_equal = |name: &&str| first.contains_key(*name) && first.get(*name) == second.get(*name);
+    let identifying = IDENTIFYING_PARAMETERS.iter().find(|(agent, _)| *agent == one.agent.name);
+    one.agent.class != "ocf" || identifying.is_some_and(|(_, names)| names.iter().all(is_equal))
+}
+
+/// The cluster's state, and the configuration that is to replace its own.
+struct Proposal<'a> {
+    snapshot: &'a Snapshot,
+    new: Configuration,
+}
+
+impl Proposal<'_> {
+    fn is_running(&self, id: &str) -> bool {
+        self.snapshot.instances(id).iter().any(|instance| !instance.running_on.is_empty())
+    }
+
+    fn is_new(&self, primitive: &Primitive) -> bool {
+        self.snapshot.configuration().primitive(&primitive.id).is_none()
+    }
+
+    /// The running dependents of `id` that the new configuration keeps, and that no longer depend on it there.
+    fn released_dependents(&self, id: &str) -> Vec<&str> {
+        let kept = self.new.dependents(id);
+        let former =
+            self.snapshot.configuration().dependents(id).into_iter().map(|it| it.primitive.id.as_str());
+        former
+            .filter(|dependent| self.new.primitive(dependent).is_some() && self.is_running(dependent))
+            .filter(|dependent| kept.iter().all(|it| it.primitive.id != *dependent))
+            .collect()
+    }
+
+    fn objection_to_removing(&self, removed: &Primitive) -> Option<String> {
+        let id = &removed.id;
+        // Only the id keeps the service from starting a second time, also under a name that is defined later.
+        if let Some(it) = self.snapshot.unconfirmed(id).first() {
+            return Some(format!("{it}: wait for that node and stop it first"));
+        }
+        if !self.is_running(id) {
+            return None;
+        }
+        let is_successor = |other: &&Primitive| {
+            let is_copy =
+                self.is_new(other) && other.agent == removed.agent && other.parameters == removed.parameters;
+            is_copy || are_twins(removed, other) && (self.is_new(other) || self.is_running(&other.id))
+        };
+        if let Some(Primitive { id: successor, .. }) = self.new.primitives().find(is_successor) {
+            return Some(format!("`{id}` is running, and would become `{successor}`: stop it first"));
+        }
+        let dependent = *self.released_dependents(id).first()?;
+        Some(format!("`{id}` is running, and `{dependent}` depends on it: stop it first"))
+    }
+
+    fn objection_to_keeping(&self, kept: &Primitive) -> Option<String> {
+        let id = &kept.id;
+        if !self.is_running(id) {
+            return None;
+        }
+        if let Some(twin) = self.new.primitives().find(|other| are_twins(kept, other) && self.is_new(other)) {
+            return Some(format!(
+                "`{id}` is running, and `{}` would control the same thing: stop it first",
+                twin.id
+            ));
+        }
+        let released = self.released_dependents(id);
+        let stopped = if released.is_empty() { Vec::new() } else { self.planned_stops() };
+        let is_stopped = |id: &str| stopped.iter().any(|own| own == id);
+        let dependent = released.into_iter().find(|dependent| is_stopped(id) && !is_stopped(dependent))?;
+        Some(format!("`{id}` would stop or move under `{dependent}`, which depends on it now: stop it first"))
+    }
+
+    /// The primitives that the cluster would stop or demote at once.
+    fn planned_stops(&self) -> Vec<String> {
+        let Some(daemon) = self.snapshot.daemon() else { return Vec::new() };
+        let (configuration, status) = daemon.scheduler_input(&self.new);
+        let actions = schedule(&configuration, &status, jiff::Timestamp::now().as_second()).actions;
+        let stop_of = |kind: ActionKind| match kind {
+            ActionKind::Agent(call) if ["stop", "demote"].contains(&call.action.as_str()) => {
+                Some(call.resource)
+            }
+            _ => None,
+        };
+        actions.into_iter().filter_map(|action| stop_of(action.kind)).collect()
+    }
+}
+
+/// Checks the CIB `after` against the state in `snapshot`.
+///
+/// # Errors
+/// If the change is unsafe, and has not been forced.
+pub fn check_safety(snapshot: &Snapshot, after: &Element) -> Result<(), RequestError> {
+    if IS_OVERRULED.load(Relaxed) {
+        return Ok(());
+    }
+    let proposal = Proposal { snapshot, new: cluster_cib::read(after, &ZonedDateTime::now()).configuration };
+    let mut primitives = snapshot.configuration().primitives().filter(|own| !own.is_fence_device());
+    let objection = primitives.find_map(|primitive| match proposal.new.primitive(&primitive.id) {
+        Some(_) => proposal.objection_to_keeping(primitive),
+        None => proposal.objection_to_removing(primitive),
+    });
+    objection.map_or(Ok(()), |why| Err(RequestError::Unsafe(why)))
+}
