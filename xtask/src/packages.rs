@@ -314,7 +314,7 @@ pub const NEEDS: &[Need] = &[
             "btrfs-progs",
             "strace",
             "glusterfs-client",
-            "strace",
+            "rsync",
             "libcap2-bin",
             "groff-base",
             "libxml2-utils",

@@ -20,6 +20,7 @@ use crate::incarnation::{Incarnation, Status};
 use crate::layout::{Lab, LabLock};
 use crate::link_emulation;
 use crate::loopdev::{Binding, LoopDevice};
+use crate::process::Process;
 use crate::state::{Records, Server};
 use crate::store;
 use block::mountinfo::{self, Mount};
@@ -61,7 +62,7 @@ pub fn force_off(lab: &Lab, lock: &LabLock, records: &Records, server: &Server, 
     // A frozen server handles SIGKILL only once it is thawed.
     let _ = cgroup::freeze(lab, server.id, false);
     if !incarnation.init.wait_for_exit(KILL_TIMEOUT) {
-        leftovers.abort_fuse(lab);
+        leftovers.fuse.abort(lab);
         if !incarnation.init.wait_for_exit(ABORT_TIMEOUT) {
             return Err(Error::refused(format!(
                 "process {} of server {} did not exit after SIGKILL",
@@ -110,12 +111,56 @@ pub fn clean_up(lab: &Lab, server: &Server, records: &Records) -> Result<()> {
     cgroup::remove(lab, server.id)
 }
 
+/// The FUSE connections of a server, by their minor numbers.
+#[derive(Debug, Default)]
+struct FuseConnections(BTreeSet<u32>);
+
+impl FuseConnections {
+    fn of(mounts: &[Mount]) -> Self {
+        Self(
+            mounts
+                .iter()
+                .filter(|mount| mount.kind.starts_with("fuse"))
+                .map(|mount| mount.device.1)
+                .collect(),
+        )
+    }
+
+    /// Lets the processes that are blocked on the connections exit.
+    fn abort(&self, lab: &Lab) {
+        let connections = lab.run_dir().join("connections");
+        let mounted = fs::create_dir_all(&connections).is_ok()
+            && mount("fusectl", &connections, "fusectl", MountFlags::empty(), None).is_ok();
+        for minor in &self.0 {
+            // The connection may be closed already.
+            let _ = fs::write(connections.join(minor.to_string()).join("abort"), "1");
+        }
+        if mounted {
+            let _ = unmount(&connections, UnmountFlags::DETACH);
+        }
+    }
+}
+
+/// Waits until a server's init has exited. If the server resets itself, its last process unmounts its file systems, and
+/// can wait for ever for a FUSE connection that it served itself. That would block sync(2) on the whole host.
+pub fn await_exit(lab: &Lab, init: Process) {
+    let (mut connections, mut was_exiting) = (FuseConnections::default(), false);
+    while !init.wait_for_exit(KILL_TIMEOUT) {
+        // An exiting process has left its mount namespace.
+        match mountinfo::of(init.pid) {
+            Ok(mounts) => (connections, was_exiting) = (FuseConnections::of(&mounts), false),
+            Err(_) if was_exiting => std::mem::take(&mut connections).abort(lab),
+            Err(_) => was_exiting = true,
+        }
+    }
+}
+
 /// Kernel objects that a server's processes created and that can outlive them: loop devices on the server's
 /// files, and FUSE connections.
 #[derive(Debug)]
 pub struct Leftovers {
     loops: Vec<Binding>,
-    fuse_minors: BTreeSet<u32>,
+    fuse: FuseConnections,
 }
 
 impl Leftovers {
@@ -136,22 +181,7 @@ impl Leftovers {
                 binding.device().backing_device().is_ok_and(|backing| devices.contains(&backing))
             })
             .collect();
-        let fuse_minors = mounts.iter().filter(|m| m.kind.starts_with("fuse")).map(|m| m.device.1).collect();
-        Self { loops, fuse_minors }
-    }
-
-    /// Aborts the server's FUSE connections, so that processes blocked on them can exit.
-    fn abort_fuse(&self, lab: &Lab) {
-        let connections = lab.run_dir().join("connections");
-        let mounted = fs::create_dir_all(&connections).is_ok()
-            && mount("fusectl", &connections, "fusectl", MountFlags::empty(), None).is_ok();
-        for minor in &self.fuse_minors {
-            // The connection may be closed already.
-            let _ = fs::write(connections.join(minor.to_string()).join("abort"), "1");
-        }
-        if mounted {
-            let _ = unmount(&connections, UnmountFlags::DETACH);
-        }
+        Self { loops, fuse: FuseConnections::of(&mounts) }
     }
 
     /// Unbinds the loop devices that a stopped lab server left behind. Fails if one stays open.

@@ -79,6 +79,7 @@ pub fn run(lab: &Lab, server_id: Uuid) -> Result<()> {
             first = false;
         }
         let init = booted?;
+        power::await_exit(lab, init);
         let status = loop {
             match waitpid(Pid::from_raw(init.pid), WaitOptions::empty()) {
                 Err(rustix::io::Errno::INTR) => {}
