@@ -33,6 +33,8 @@ pub enum Purpose {
     Replica,
     /// A brick that returns, and that no other brick can overwrite.
     OnlyCopy,
+    /// The same in `reset-brick … commit`, which warns if the directory is outdated.
+    LastResort,
 }
 
 impl Purpose {
@@ -45,6 +47,7 @@ impl Purpose {
 /// Refuses a directory whose files would be lost, or would pass for the volume's current ones.
 pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Result<(), Refusal> {
     const RIGHT_DISK: &str = "Mount the right disk, or move the directory aside";
+    const OTHER_BRICKS: &str = "start the other bricks with 'volume start … force', and run";
     let objection = match (purpose, &contents.origin) {
         (_, Origin::Alias(other)) => format!("is the same directory as the brick {other}. Name another one"),
         (_, Origin::Overlap(other)) => overlap::objection(other),
@@ -55,7 +58,18 @@ pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Resu
         }
         (Purpose::Founding | Purpose::Joining, _)
         | (_, Origin::Blank | Origin::Current | Origin::Unrecorded)
-        | (Purpose::OnlyCopy, Origin::Superseded | Origin::Plain) => return Ok(()),
+        | (Purpose::OnlyCopy | Purpose::LastResort, Origin::Plain)
+        | (Purpose::LastResort, Origin::Superseded) => return Ok(()),
+        (Purpose::OnlyCopy, Origin::Superseded) if !contents.has_entries => return Ok(()),
+        (Purpose::OnlyCopy, Origin::Superseded) => format!(
+            "is not the directory that last served as this brick, so it may lack files. Mount the right disk. If that \
+             is lost, {OTHER_BRICKS} 'reset-brick … commit force' for this one"
+        ),
+        (_, Origin::UncountedCopy) => format!(
+            "is a copy that was made without 'reset-brick … start', so nothing shows that it is whole. Compare it with the \
+             original, as by 'diff -r --no-dereference'. If they are equal, {OTHER_BRICKS} 'reset-brick … start' and \
+             'reset-brick … commit force' for this one"
+        ),
         (_, Origin::OtherVolume(id)) => {
             format!("holds a brick of another volume, with the id {id}. {RIGHT_DISK}")
         }
@@ -100,20 +114,22 @@ mod tests {
 
     #[test]
     fn each_origin_is_admitted_only_where_it_does_no_harm() {
-        let purposes = [Purpose::Founding, Purpose::Joining, Purpose::Replica, Purpose::OnlyCopy];
+        let purposes =
+            [Purpose::Founding, Purpose::Joining, Purpose::Replica, Purpose::OnlyCopy, Purpose::LastResort];
         for (origin, has_entries, expected) in [
-            (Origin::Blank, false, [true, true, true, true]),
-            (Origin::Current, true, [true, false, true, true]),
-            (Origin::Unrecorded, true, [true, false, true, true]),
-            (Origin::Superseded, true, [true, false, false, true]),
-            (Origin::Superseded, false, [true, true, false, true]),
-            (Origin::FlawedCopy(Omission::HardLinks), true, [true, false, false, false]),
-            (Origin::Plain, true, [true, false, false, true]),
-            (Origin::OtherBrick("a:/2".into()), true, [true, false, false, false]),
-            (Origin::OtherVolume(Uuid::nil()), true, [true, false, false, false]),
-            (Origin::OtherVolume(Uuid::nil()), false, [true, true, false, false]),
-            (Origin::Overlap("/2".into()), true, [false, false, false, false]),
-            (Origin::Alias("a:/2".into()), false, [false, false, false, false]),
+            (Origin::Blank, false, [true, true, true, true, true]),
+            (Origin::Current, true, [true, false, true, true, true]),
+            (Origin::Unrecorded, true, [true, false, true, true, true]),
+            (Origin::UncountedCopy, true, [true, false, false, false, false]),
+            (Origin::Superseded, true, [true, false, false, false, true]),
+            (Origin::Superseded, false, [true, true, false, true, true]),
+            (Origin::FlawedCopy(Omission::HardLinks), true, [true, false, false, false, false]),
+            (Origin::Plain, true, [true, false, false, true, true]),
+            (Origin::OtherBrick("a:/2".into()), true, [true, false, false, false, false]),
+            (Origin::OtherVolume(Uuid::nil()), true, [true, false, false, false, false]),
+            (Origin::OtherVolume(Uuid::nil()), false, [true, true, false, false, false]),
+            (Origin::Overlap("/2".into()), true, [false, false, false, false, false]),
+            (Origin::Alias("a:/2".into()), false, [false, false, false, false, false]),
         ] {
             let contents = Contents { origin, has_entries, root_range: None };
             let admitted = purposes.map(|purpose| check(&"a:/1", &contents, purpose).is_ok());

@@ -4,6 +4,7 @@
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
+use block::mountinfo::{self, Mount};
 use gluster_api::{Brick, Refusal, Volume};
 use gluster_format::brick::{GFID, VOLUME_ID};
 use rustix::fs::XattrFlags;
@@ -74,6 +75,11 @@ fn check(path: &str, host: &str, force: bool) -> Result<(), Refusal> {
             "The provided path {path} which is already present, is not a directory"
         ));
     }
+    if is_in_volume(brick.dev()) {
+        return Refusal::new(format!(
+            "The brick {host}:{path} is in the mount of a volume. Name a directory on a disk"
+        ));
+    }
     let (above, root) = (lstat(&format!("{path}/.."))?, lstat("/")?);
     if force {
         return Ok(());
@@ -91,6 +97,13 @@ fn check(path: &str, host: &str, force: bool) -> Result<(), Refusal> {
         ));
     }
     Ok(())
+}
+
+fn is_in_volume(device: u64) -> bool {
+    let is_it = |mount: &Mount| {
+        mount.kind == "fuse.glusterfs" && rustix::fs::makedev(mount.device.0, mount.device.1) == device
+    };
+    mountinfo::own().unwrap_or_default().iter().any(is_it)
 }
 
 fn has_xattr(path: &Path, name: &str) -> bool {

@@ -76,6 +76,7 @@ impl BrickSupervisor {
         brick_path::require_mark(&brick.path, volume.id, false).map_err(io::Error::other)?;
         admission::check_start(&self.local, volume, brick).map_err(io::Error::other)?;
         let record = ServiceRecord::new(&self.local, volume.id, brick);
+        record.flush_foreign_files()?;
         record.forget_predecessor()?;
         record.disown_copies();
         record.end_reset()?;

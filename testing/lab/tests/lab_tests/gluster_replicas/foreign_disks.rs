@@ -3,8 +3,8 @@
 use testing_lab::can_run;
 
 use super::{
-    COMMIT_RESET, GLUSTER, START_RESET, TIMEOUT, await_healed, gluster, kill_brick, pairs_with_files,
-    refuses, servers, without_bricks, write_files,
+    COMMIT_RESET, GLUSTER, START_GLUSTERD, START_RESET, TIMEOUT, await_healed, gluster, kill_brick,
+    pairs_with_files, refuses, servers, without_bricks, write_files,
 };
 
 #[test]
@@ -94,7 +94,46 @@ fn a_copy_is_outdated_once_its_original_has_served_again() {
 }
 
 #[test]
+fn a_copy_without_replicas_starts_only_as_the_message_says() {
+    if !can_run("a_copy_without_replicas_starts_only_as_the_message_says") {
+        return;
+    }
+    let lab = servers("uncounted", &["a"]);
+    gluster(&lab, "a", "volume create v a:/bricks/2");
+    gluster(&lab, "a", "volume start v");
+    write_files(&lab, "old");
+    lab.inside("a", "mount -t glusterfs a:/v /v");
+    refuses(&lab, "volume add-brick v a:/v/inner force", "is in the mount of a volume");
+    lab.inside("a", "umount /v");
+    gluster(&lab, "a", "volume stop v");
+    lab.inside("a", "cd /bricks && mv 2 original && cp -a original 2");
+    refuses(&lab, "volume start v", "nothing shows that it is whole");
+    lab.expect_status("a", "gluster volume start v force", 1);
+    lab.inside("a", "diff -r --no-dereference /bricks/original /bricks/2");
+    gluster(&lab, "a", START_RESET);
+    lab.inside("a", "cd /bricks && sync -f . && cp -a 2 unflushed && rm -r 2 && mv unflushed 2");
+    gluster(&lab, "a", COMMIT_RESET);
+    lab.fault(&["power-cut", "a"]);
+    lab.fault(&["power-on", "a"]);
+    assert_eq!(
+        lab.inside("a", &format!("mount /dev/xvdb /bricks && {START_GLUSTERD} && cat /bricks/2/f")),
+        "old\n"
+    );
+    lab.wait_until(TIMEOUT, "a", "gluster volume status v | grep 'a:/bricks/2 .* Y '");
+    write_files(&lab, "new");
+
+    gluster(&lab, "a", "volume stop v");
+    lab.inside("a", "cd /bricks && mv 2 lost && mv original 2");
+    refuses(&lab, "volume start v", "so it may lack files");
+    lab.expect_status("a", "gluster volume start v force", 1);
+    assert!(gluster(&lab, "a", &format!("{COMMIT_RESET} 2>&1")).contains("another directory has served"));
+}
+
+#[test]
 fn the_manuals_copy_from_former_disks_leaves_out_link_files() {
+    if !can_run("the_manuals_copy_from_former_disks_leaves_out_link_files") {
+        return;
+    }
     let manual = include_str!("../../../../../docs/gluster-bricks.md");
     let mut blocks = manual.split("```sh\n").filter_map(|block| block.split_once("```"));
     let (script, _) = blocks.find(|(script, _)| script.contains("rsync")).unwrap();
@@ -104,14 +143,19 @@ fn the_manuals_copy_from_former_disks_leaves_out_link_files() {
     let whole = format!(
         "set -e; top={}; trap 'rm -r $top' EXIT; mkdir -p $top/1/d $top/1/.glusterfs $top/2/d $top/mount/d; cd $top
          touch 1/link 1/d/moved 1/.glusterfs/handle; chmod 1000 1/link 1/d/moved; echo whole > 2/d/moved
-         echo old > 2/d/kept; echo new > mount/d/kept
-         {}\n{}\ncd $top/mount; ls -A; cat d/moved d/kept",
+         echo old > 2/d/kept; echo new > mount/d/kept; chmod 700 mount/d; mkdir 2/e; echo deep > 2/e/f
+         setfattr -n user.k -v v 2/e/f; setfattr -n trusted.gfid -v x 2/e/f
+         {}\n{}\ncd $top/mount; ls -A; cat d/moved d/kept e/f; stat -c %a d; getfattr -m '^(user|trusted)' e/f",
         top.display(),
         restore("1"),
         restore("2")
     );
     let output = std::process::Command::new("sh").args(["-c", &whole]).output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&output.stdout), "d\nwhole\nnew\n", "{output:?}");
+    assert_eq!(
+        String::from_utf8_lossy(&output.stdout),
+        "d\ne\nwhole\nnew\ndeep\n700\n# file: e/f\nuser.k\n\n",
+        "{output:?}"
+    );
 }
 
 #[test]

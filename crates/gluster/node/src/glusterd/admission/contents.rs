@@ -27,6 +27,8 @@ pub enum Origin {
     Current,
     /// Nothing says that it is not this brick, and the server has no record of the brick.
     Unrecorded,
+    /// It is a copy of the last one to serve, made without `reset-brick … start`, and so perhaps incomplete.
+    UncountedCopy,
     /// Another directory was the last to serve as this brick.
     Superseded,
     /// It has the files of this other brick of the volume.
@@ -86,8 +88,15 @@ fn origin(local: &LocalServer, volume_id: Uuid, brick: &Brick, has_entries: bool
     if is_served && let Some(omission) = omission(root) {
         return Origin::FlawedCopy(omission);
     }
-    match (Stamp::of_directory(volume_id, brick), ServiceRecord::new(local, volume_id, brick).read()) {
-        (Some(found), Some(recorded)) if found.matches(&recorded) => Origin::Current,
+    let record = ServiceRecord::new(local, volume_id, brick);
+    match (Stamp::of_directory(volume_id, brick), record.read()) {
+        (Some(found), Some(recorded)) if found.matches(&recorded) => {
+            if found.is_copied(brick) && !record.is_being_reset() {
+                Origin::UncountedCopy
+            } else {
+                Origin::Current
+            }
+        }
         (Some(found), _) if has_entries && found.brick_id != brick.id => Origin::OtherBrick(found.brick_name),
         (_, Some(_)) => Origin::Superseded,
         (_, None) => Origin::Unrecorded,

@@ -7,6 +7,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use gluster_api::{Brick, Volume};
 use gluster_format::brick::INTERNAL_DIR;
@@ -17,6 +18,7 @@ use xxhash_rust::xxh64::xxh64;
 use super::Inventory;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::random;
+use crate::glusterd::replicas::has_entries;
 use crate::glusterd::store_files::write_atomically;
 use crate::place::Place;
 
@@ -32,12 +34,19 @@ pub(super) struct Stamp {
     serial: Uuid,
     /// The serial that the server had when this one was drawn. The server keeps that if it fails to store the new one.
     predecessor: Option<Uuid>,
+    /// When the directory that got this stamp was created, if its file system tells. cp(1) cannot preserve that.
+    birth: Option<SystemTime>,
 }
 
 impl Stamp {
     /// Whether this stamp of a directory is the latest that the server has `recorded`.
     pub fn matches(&self, recorded: &Self) -> bool {
         self.serial == recorded.serial || self.predecessor == Some(recorded.serial)
+    }
+
+    /// Whether this stamp has been copied into the brick's directory with the files of another.
+    pub fn is_copied(&self, brick: &Brick) -> bool {
+        self.birth.zip(birth_of(brick)).is_some_and(|(stamped, found)| stamped != found)
     }
 
     pub fn of_directory(volume_id: Uuid, brick: &Brick) -> Option<Self> {
@@ -49,6 +58,10 @@ impl Stamp {
         let reader = io::BufReader::new(File::open(file).ok()?.take(STAMP_BYTES_MAX));
         serde_json::from_reader(reader).ok().filter(|stamp: &Self| stamp.volume_id == volume_id)
     }
+}
+
+fn birth_of(brick: &Brick) -> Option<SystemTime> {
+    Path::new(&brick.path).join(INTERNAL_DIR).metadata().and_then(|found| found.created()).ok()
 }
 
 fn stamp_file(brick: &Brick) -> PathBuf {
@@ -78,6 +91,19 @@ impl<'a> ServiceRecord<'a> {
     fn is_current(&self) -> bool {
         let found = Stamp::of_directory(self.volume_id, self.brick);
         found.zip(self.read()).is_some_and(|(found, recorded)| found.matches(&recorded))
+    }
+
+    /// Makes files durable that someone else has put into the directory, as cp(1) does without a flush. A power cut would
+    /// otherwise empty files that clients have synced long ago.
+    pub fn flush_foreign_files(&self) -> io::Result<()> {
+        let root = Path::new(&self.brick.path);
+        let found = Stamp::of_directory(self.volume_id, self.brick);
+        let is_own =
+            self.is_current() && found.is_some_and(|it| it.birth.is_some() && !it.is_copied(self.brick));
+        if !is_own && has_entries(root)? {
+            rustix::fs::syncfs(File::open(root)?)?;
+        }
+        Ok(())
     }
 
     /// Removes the record if it is of another directory than the one at the brick's path.
@@ -175,6 +201,7 @@ impl<'a> ServiceRecord<'a> {
             brick_name: self.brick.to_string(),
             serial: random::uuid(),
             predecessor: self.read().map(|recorded| recorded.serial),
+            birth: birth_of(self.brick),
         })?;
         write_atomically(&stamp_file(self.brick), &stamp, 0o600)?;
         fs::create_dir_all(&self.store)?;

@@ -100,11 +100,12 @@ impl ReplicaSafety {
             && contents.has_entries
             && contents.origin != Origin::Plain
             && others.iter().all(|other| other.as_ref().is_some_and(|other| other.vacancy.is_some()));
-        let purpose = if is_last_replica { Purpose::OnlyCopy } else { Purpose::of_brick_in(volume) };
+        let purpose =
+            if is_last_replica || !volume.is_redundant() { Purpose::LastResort } else { Purpose::Replica };
         admission::check(brick, &contents, purpose)?;
         Ok(match purpose {
-            Purpose::OnlyCopy if contents.origin == Origin::Superseded => Return::Reinstated,
-            Purpose::OnlyCopy => Return::OnlyCopy,
+            Purpose::LastResort if contents.origin == Origin::Superseded => Return::Reinstated,
+            Purpose::LastResort => Return::OnlyCopy,
             _ => Return::Sink,
         })
     }
