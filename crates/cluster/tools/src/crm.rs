@@ -155,6 +155,6 @@ fn delegate(
 ) -> CommandResult {
     match tool(arguments.into_iter().map(OsString::from).collect()) == ExitCode::SUCCESS {
         true => Ok(()),
-        false => Err("the message above has the outcome".into()),
+        false => Err("see the message above".into()),
     }
 }

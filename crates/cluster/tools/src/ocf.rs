@@ -31,6 +31,10 @@ enum AgentError {
     ToolFailed { command: String, stderr: String },
     #[error(transparent)]
     MountTable(io::Error),
+    #[error(
+        "{mounted} is mounted on {directory}, and would get the writes: unmount it, and clean up the resource"
+    )]
+    OtherFileSystem { mounted: String, directory: String },
     #[error("`{0}` is not an IP address")]
     InvalidAddress(String),
     #[error("no interface is on the network of {0}: set the parameter `nic`")]
@@ -105,9 +109,8 @@ fn run(agent: &Agent, action: &str) -> ExitCode {
             "start" => (agent.monitor)()
                 .and_then(|is_running| if is_running { Ok(()) } else { (agent.start)() })
                 .map(|()| SUCCESS),
-            "stop" => (agent.monitor)()
-                .and_then(|is_running| if is_running { (agent.stop)() } else { Ok(()) })
-                .map(|()| SUCCESS),
+            "stop" if matches!((agent.monitor)(), Ok(false)) => Ok(SUCCESS),
+            "stop" => (agent.stop)().map(|()| SUCCESS),
             "validate-all" => Ok(SUCCESS),
             _ => Ok(UNIMPLEMENTED),
         };

@@ -16,6 +16,13 @@ fn family(resource: &Element) -> Vec<&Element> {
     resource.descendants().into_iter().filter(|inner| inner.is_resource()).collect()
 }
 
+/// Extends the error of a restart's first step, which can take effect although it fails, as when it cannot be saved.
+pub fn after_failed_stop(why: &dyn std::fmt::Display, undo: &str, ids: &str) -> String {
+    format!(
+        "{why}\nThe restart has ended there. If the stop has taken effect, `crm resource {undo} {ids}` completes it"
+    )
+}
+
 /// The ids of the resources that a restart stops, each with the `target-role` that it had.
 #[derive(Default)]
 pub struct FormerRoles(Vec<(String, Option<String>)>);

@@ -344,6 +344,30 @@ fn no_tool_takes_a_mount_from_under_its_service() {
 }
 
 #[test]
+fn the_filesystem_agent_tells_its_own_mount_from_others() {
+    if !can_run("the_filesystem_agent_tells_its_own_mount_from_others") {
+        return;
+    }
+    let lab = cluster("own-mount", 3);
+    let _disk = testing_lab::SharedDisk::attach(&lab, &["a"], "/dev/disk0");
+    lab.inside("a", "mkfs.ext2 -q /dev/disk0 && mount -t tmpfs leftover /srv");
+    let mount = "ocf:lockstep:Filesystem params device=/dev/disk0 directory=/srv fstype=ext4";
+    lab.inside(
+        "a",
+        &format!(
+            "crm -w configure <<END\nprimitive fs {mount}\nlocation only fs rule -inf: #uname ne a\nEND"
+        ),
+    );
+    lab.inside(
+        "a",
+        "crm status | grep 'leftover is mounted on /srv' && umount /srv && crm -w resource cleanup fs",
+    );
+    lab.wait_until(TIMEOUT, "a", "test -d /srv/lost+found");
+    lab.inside("a", "mkdir /srv/www /www && mount --bind /srv/www /www && mount -t tmpfs over /srv");
+    lab.inside("a", "crm -w resource stop fs && ! grep -E ' /(srv|www) ' /proc/mounts");
+}
+
+#[test]
 fn nothing_stops_under_an_unmanaged_resource_that_is_ordered_after_it() {
     if !can_run("nothing_stops_under_an_unmanaged_resource_that_is_ordered_after_it") {
         return;

@@ -10,7 +10,7 @@ use super::starting::Goal;
 use super::stopping::Stop;
 use super::{adjust, delegate, spelling};
 use crate::display::Snapshot;
-use crate::restarting::{FormerRoles, Restoration};
+use crate::restarting::{self, FormerRoles, Restoration};
 use crate::{CommandResult, crm_failcount, crm_resource, manager};
 
 pub fn run(command: &Resource, options: Options) -> CommandResult {
@@ -96,7 +96,7 @@ fn restart(ids: &[String], options: Options) -> CommandResult {
         ));
     }
     let roles = FormerRoles::read(&mut manager::query()?, ids)?;
-    adjust(roles.stops())?;
+    adjust(roles.stops()).map_err(|why| restarting::after_failed_stop(&why, "start", &ids.join(" ")))?;
     let stopped = Stop::Resources(ids)
         .complete()
         .map_err(|why| format!("{why}\nThe restart is incomplete, and the former target roles apply again"));

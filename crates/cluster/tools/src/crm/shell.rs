@@ -93,9 +93,7 @@ impl Shell {
         let before = manager::query()?;
         let mut after = before.clone();
         self.apply(&mut after)?;
-        if manager::file().is_none() {
-            manager::check_safety(&crate::display::Snapshot::load()?, &after)?;
-        }
+        manager::check_safety(&crate::display::Snapshot::load()?, &after)?;
         Ok(spelling::check(&before, &after, self.options.force)?)
     }
 

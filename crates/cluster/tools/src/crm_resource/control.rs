@@ -11,7 +11,7 @@ use super::arguments::CommandLine;
 use super::{Context, moving};
 use crate::daemon::RequestError;
 use crate::display::{Snapshot, base_name};
-use crate::restarting::{FormerRoles, Restoration};
+use crate::restarting::{self, FormerRoles, Restoration};
 use crate::tool::{self, Failure, Output, exit};
 use crate::{crm, manager};
 
@@ -192,6 +192,7 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
         ));
     }
     let ban = context.clone_around(id).map(|clone| clone.id.as_str()).zip(context.node());
+    let undo = if ban.is_some() { "clear" } else { "start" };
     let (roles, earlier_ban) = manager::transact(|cib| match ban {
         Some((clone, node)) => Ok((FormerRoles::default(), moving::add_ban(cib, clone, node))),
         None => {
@@ -199,7 +200,8 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
             crm::apply(cib, &roles.stops())?;
             Ok::<_, Failure>((roles, None))
         }
-    })?;
+    })
+    .map_err(|why| Failure::new(why.status, restarting::after_failed_stop(&why, undo, id)))?;
     let deadline = deadline(context.line);
     let expect = |should_run: bool, verb: &str| {
         settle(deadline, false)?;
@@ -216,7 +218,6 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
         Ok::<_, Failure>(objection)
     })
     .map_err(|why| {
-        let undo = if ban.is_some() { "clear" } else { "start" };
         let text =
             format!("{why}\nThe stop has taken effect; `crm resource {undo} {id}` completes the restart");
         Failure::new(why.status, text)

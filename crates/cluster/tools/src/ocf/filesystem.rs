@@ -1,5 +1,7 @@
 //! The `Filesystem` agent: mounts and unmounts a file system.
 
+mod mounts;
+
 use std::fs;
 use std::path::Path;
 use std::thread::sleep;
@@ -9,6 +11,7 @@ use block::mountinfo;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Agent, AgentError, POLL_INTERVAL, parameter, tool};
+use mounts::Mounts;
 
 /// Processes that keep the mount busy get SIGTERM at first, and SIGKILL after this long.
 const KILL_AFTER: Duration = Duration::from_secs(5);
@@ -21,6 +24,11 @@ pub const AGENT: Agent = Agent {
         ("directory", true, "The mount point"),
         ("fstype", true, "The file system type"),
         ("options", false, "Mount options"),
+        (
+            "force_unmount",
+            false,
+            "With false, a stop fails instead of ending the processes that use the mount",
+        ),
     ],
     start,
     stop,
@@ -32,29 +40,41 @@ fn directory() -> String {
     fs::canonicalize(&path).map_or(path, |path| path.display().to_string())
 }
 
+fn inspect<T>(look: impl FnOnce(&Mounts<'_>) -> T) -> Result<T, AgentError> {
+    let device = parameter("device").expect("required parameters were checked");
+    let table = mountinfo::own().map_err(AgentError::MountTable)?;
+    Ok(look(&Mounts { table, device: &device, directory: &directory() }))
+}
+
+fn refuse_stranger(mounts: &Mounts<'_>) -> Result<(), AgentError> {
+    mounts.stranger().map_or(Ok(()), |mount| {
+        Err(AgentError::OtherFileSystem { mounted: mount.source.clone(), directory: mount.point.clone() })
+    })
+}
+
 fn monitor() -> Result<bool, AgentError> {
-    let (mounts, directory) = (mountinfo::own().map_err(AgentError::MountTable)?, directory());
-    Ok(mounts.iter().any(|mount| mount.point == directory))
+    inspect(|mounts| if mounts.is_mounted() { refuse_stranger(mounts).map(|()| true) } else { Ok(false) })?
 }
 
 fn start() -> Result<(), AgentError> {
     let [device, directory, kind] = ["device", "directory", "fstype"]
         .map(|name| parameter(name).expect("required parameters were checked"));
+    inspect(refuse_stranger)??;
     fs::create_dir_all(&directory).map_err(|why| AgentError::system(&directory, why))?;
     let options = parameter("options").unwrap_or_else(|| "defaults".to_owned());
     tool("mount", &["-t", &kind, "-o", &options, &device, &directory]).map(drop)
 }
 
 fn stop() -> Result<(), AgentError> {
-    let (directory, began) = (directory(), Instant::now());
+    let began = Instant::now();
+    let is_false =
+        |value: String| ["false", "no", "off", "0"].iter().any(|word| word.eq_ignore_ascii_case(&value));
+    let may_kill = !parameter("force_unmount").is_some_and(is_false);
     // If the processes cannot be killed, the operation's timeout ends this loop.
-    loop {
-        let Err(why) = tool("umount", &[&directory]) else { return Ok(()) };
-        if !monitor()? {
-            return Ok(());
-        }
+    while let Some(point) = inspect(|mounts| mounts.next_to_unmount().map(str::to_owned))? {
+        let Err(why) = tool("umount", &[&point]) else { continue };
         let signal = if began.elapsed() < KILL_AFTER { Signal::TERM } else { Signal::KILL };
-        let users = users(&directory);
+        let users = if may_kill { users(&point) } else { Vec::new() };
         if users.is_empty() && began.elapsed() > 2 * KILL_AFTER {
             return Err(why);
         }
@@ -63,6 +83,7 @@ fn stop() -> Result<(), AgentError> {
         }
         sleep(POLL_INTERVAL);
     }
+    Ok(())
 }
 
 /// The processes that use a path below `directory`. Only link targets in /proc are compared, because a hung
