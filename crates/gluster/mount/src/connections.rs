@@ -388,6 +388,13 @@ impl BrickConnections {
         missing.map(tell).collect::<Vec<_>>().join("; ")
     }
 
+    pub fn has_lockstep_brick(&self) -> bool {
+        self.links
+            .read()
+            .iter()
+            .any(|link| link.current.lock().as_ref().is_some_and(|it| it.is_to_lockstep()))
+    }
+
     /// Whether a disconnected brick has refused to authenticate this client.
     pub fn is_refused(&self) -> bool {
         self.all().iter().any(|link| link.is_refused.load(Acquire) && !link.is_removed.load(Acquire))

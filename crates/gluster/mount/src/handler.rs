@@ -427,6 +427,9 @@ impl Handler {
                 Ok(self.created(volume, request, handle, &found))
             }
             Operation::Open(args) => {
+                if args.flags as i32 & libc::O_ACCMODE != libc::O_RDONLY {
+                    Box::pin(self.check_is_named(request, caller, volume, &inode)).await?;
+                }
                 let handle = volume
                     .open(caller, inode, OpenFlags::from_host(args.flags))
                     .await

@@ -86,6 +86,24 @@ fn without_leases() {
 }
 
 #[test]
+fn a_cached_name_does_not_lead_a_writer_to_a_removed_file() {
+    if !can_run("a_cached_name_does_not_lead_a_writer_to_a_removed_file") {
+        return;
+    }
+    let lab = serve("open-cached", "replica 2 a:/bricks/1 a:/bricks/2", &[]);
+    mount_twice(&lab, "cache-size=0,entry-timeout=60,attribute-timeout=60");
+    for (own, other) in [("/one", "/two"), ("/two", "/one")] {
+        let script = format!(
+            "set -e; echo first > {own}/log; exec 3< {own}/log
+             echo new > {other}/new; mv {other}/new {other}/log
+             echo appended >> {own}/log; echo reopened >> /proc/self/fd/3
+             cat /bricks/1/log - <&3"
+        );
+        assert_eq!(lab.inside("a", &script), "new\nappended\nfirst\nreopened\n", "{own}");
+    }
+}
+
+#[test]
 fn on_a_dispersed_volume() {
     if can_run("on_a_dispersed_volume") {
         check("open-ec", "disperse 3 a:/bricks/1 a:/bricks/2 a:/bricks/3", &[], "rw");

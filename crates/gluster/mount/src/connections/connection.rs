@@ -126,6 +126,11 @@ impl Connection {
         self.socket.is_encrypted()
     }
 
+    /// Whether Lockstep serves the brick. Only a mount learns that.
+    pub fn is_to_lockstep(&self) -> bool {
+        self.first_ping_timeout_s.is_some()
+    }
+
     pub fn has_leases(&self) -> bool {
         self.leasing.is_some()
     }
