@@ -30,6 +30,10 @@ pub struct Status {
     /// The primitives that may still run on those nodes. They include clones, whose other instances do not wait.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unaccounted: BTreeSet<String>,
+    /// For each of those nodes, the other primitives that were last seen there. They can no longer write to a mirror, but an
+    /// address still answers. Only replies on the local socket carry it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub superseded: BTreeMap<String, BTreeSet<String>>,
     /// Absent nodes that have left cleanly, with the unmanaged primitives that kept running there.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub detached: BTreeMap<String, BTreeSet<String>>,

@@ -24,7 +24,15 @@ pub fn left_running(status: &Status) -> impl Iterator<Item = Unconfirmed<'_>> {
     })
 }
 
-pub fn all(status: &Status) -> impl Iterator<Item = Unconfirmed<'_>> {
+/// The primitives that the cluster may start elsewhere although their last node is not fenced.
+pub fn superseded(status: &Status) -> impl Iterator<Item = Unconfirmed<'_>> {
+    status.superseded.iter().flat_map(|(node, ids)| {
+        ids.iter().map(move |primitive| Unconfirmed { primitive, node, why: "is not fenced yet" })
+    })
+}
+
+/// The primitives that start nowhere else meanwhile.
+pub fn held(status: &Status) -> impl Iterator<Item = Unconfirmed<'_>> {
     let unclean = status.unclean.keys().flat_map(|node| {
         let ids = status.awaiting_fencing.union(&status.unaccounted);
         ids.map(move |primitive| Unconfirmed { primitive, node, why: "is not fenced yet" })

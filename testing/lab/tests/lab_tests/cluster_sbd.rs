@@ -481,6 +481,11 @@ fn disk_the_timeouts_change_while_the_nodes_run() {
     let output = lab.inside("a", &format!("{SBD} -1 4 -4 9 create 2>&1"));
     assert!(output.contains("off cannot be fenced without a slot"), "{output}");
     assert_eq!(lab.inside("a", &format!("{SBD} list | cut -f 2 | sort")), "a\nb\n");
+    // The long pause ends with the timeouts that have asked for it.
+    lab.inside(
+        "a",
+        &format!("{SBD} -1 30 -3 20 -4 60 create && sleep 3 && {SBD} -1 4 -4 9 create && {SBD} ping b"),
+    );
     await_health(&lab);
     // With the longer timeout, b would outlast this wait.
     lab.inside("b", "rm /dev/sbd");

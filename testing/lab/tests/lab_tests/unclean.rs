@@ -179,6 +179,25 @@ fn a_node_stays_suspect_after_the_others_have_forgotten_what_it_runs() {
 }
 
 #[test]
+fn what_was_taken_over_without_fencing_does_not_count_as_stopped() {
+    if !can_run("what_was_taken_over_without_fencing_does_not_count_as_stopped") {
+        return;
+    }
+    let lab = cluster("superseded", 3);
+    lab.wait_until(
+        TIMEOUT,
+        "b",
+        "crm -w resource meta db set requires quorum && crm resource status db | grep 'on: a'",
+    );
+    lab.fault(&["pause", "a"]);
+    lab.wait_until(TIMEOUT, "b", "test -e /run/db && crm -w resource restart db");
+    assert!(lab.expect_status("b", "crm -w resource stop db", 1).contains("db may still be active on a"));
+    lab.inside("b", "crm resource status db 2>&1 | grep 'db may still be active on a'");
+    lab.inside("b", "lockstep cluster confirm-off a");
+    lab.wait_until(TIMEOUT, "b", "crm -w resource stop db");
+}
+
+#[test]
 fn a_shadow_says_what_it_changes() {
     if !can_run("a_shadow_says_what_it_changes") {
         return;

@@ -13,6 +13,9 @@ use crate::machine::Reset;
 /// Applies if the header asks for no pause at all.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
+/// How soon a pause ends after the timeouts have been shortened.
+const NAP_MAX: Duration = Duration::from_millis(250);
+
 pub struct Reader<'a> {
     watcher: &'a Watcher,
     device: usize,
@@ -34,13 +37,21 @@ impl<'a> Reader<'a> {
                 std::thread::sleep(PAUSE_MIN);
             } else {
                 self.watcher.note_failure(self.device, why);
-                std::thread::sleep(self.pause());
+                self.rest(self.pause());
             }
         }
     }
 
     fn pause(&self) -> Duration {
         seconds(self.watcher.state().timeouts.in_effect().pause_s()).max(PAUSE_MIN)
+    }
+
+    /// Sleeps for `pause`, or less if shorter timeouts take effect meanwhile, on which the other nodes then rely.
+    fn rest(&self, pause: Duration) {
+        let began = boottime();
+        while let Some(left) = pause.min(self.pause()).checked_sub(boottime().saturating_sub(began)) {
+            std::thread::sleep(left.min(NAP_MAX));
+        }
     }
 
     /// Records a read that began at `began`, and has missed no message.
@@ -113,7 +124,7 @@ impl<'a> Reader<'a> {
             }
             let pause = self.pause();
             self.note_read(began, pause);
-            std::thread::sleep(pause);
+            self.rest(pause);
         }
     }
 }

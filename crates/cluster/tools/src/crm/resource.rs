@@ -97,7 +97,7 @@ fn restart(ids: &[String], options: Options) -> CommandResult {
     }
     let roles = FormerRoles::read(&mut manager::query()?, ids)?;
     adjust(roles.stops()).map_err(|why| restarting::after_failed_stop(&why, "start", &ids.join(" ")))?;
-    let stopped = Stop::Resources(ids)
+    let stopped = Stop::Restart(ids)
         .complete()
         .map_err(|why| format!("{why}\nThe restart is incomplete, and the former target roles apply again"));
     let restore = || -> CommandResult<Option<String>> {
@@ -264,7 +264,7 @@ fn print_locations(snapshot: &Snapshot, ids: &[String]) -> CommandResult {
             cli::print(format!("resource {id} is NOT running\n"));
         }
         nodes.iter().for_each(|node| cli::print(format!("resource {id} is running on: {node}\n")));
-        snapshot.unconfirmed(&id).iter().for_each(|it| eprintln!("WARNING: {it}"));
+        snapshot.warn_of_unconfirmed(&id);
     }
     Ok(())
 }

@@ -12,6 +12,8 @@ use crate::unconfirmed;
 #[derive(Clone, Copy)]
 pub enum Stop<'a> {
     Resources(&'a [String]),
+    /// The first half of a restart, which does not concern a node from which they have been taken over.
+    Restart(&'a [String]),
     /// These resources, on one node.
     ResourcesOn(&'a [String], &'a str),
     /// Everything on these nodes.
@@ -35,7 +37,7 @@ impl Stop<'_> {
 
     fn concerns(self, node: &str) -> bool {
         match self {
-            Self::Resources(_) => true,
+            Self::Resources(_) | Self::Restart(_) => true,
             Self::ResourcesOn(_, name) => name.eq_ignore_ascii_case(node),
             Self::Nodes(names) => names.iter().any(|name| name.eq_ignore_ascii_case(node)),
         }
@@ -43,7 +45,7 @@ impl Stop<'_> {
 
     fn covers(self, configuration: &Configuration, id: &str, node: &str) -> bool {
         let is_named = match self {
-            Self::Resources(ids) | Self::ResourcesOn(ids, _) => {
+            Self::Resources(ids) | Self::Restart(ids) | Self::ResourcesOn(ids, _) => {
                 let mut named = ids.iter().flat_map(|own| configuration.primitives_of(own));
                 configuration.primitive(id).is_some_and(|primitive| named.any(|own| own.id == primitive.id))
             }
@@ -56,7 +58,9 @@ impl Stop<'_> {
     fn remaining(self, snapshot: &Snapshot, status: &Status) -> Vec<String> {
         let configuration = snapshot.configuration();
         let mut lines = match self {
-            Self::Resources(ids) | Self::ResourcesOn(ids, _) => unmonitored(snapshot, ids),
+            Self::Resources(ids) | Self::Restart(ids) | Self::ResourcesOn(ids, _) => {
+                unmonitored(snapshot, ids)
+            }
             Self::Nodes(_) => {
                 unmonitored(snapshot, &Vec::from_iter(configuration.primitives().map(|own| own.id.clone())))
             }
@@ -70,7 +74,9 @@ impl Stop<'_> {
             let covered = report.iter().filter(|(id, _)| self.covers(configuration, id, node));
             lines.extend(covered.filter_map(|(id, instance)| why_active(snapshot, id, node, instance)));
         }
-        for it in unconfirmed::all(status).filter(|it| self.covers(configuration, it.primitive, it.node)) {
+        let superseded = unconfirmed::superseded(status).filter(|_| !matches!(self, Self::Restart(_)));
+        let absent = unconfirmed::held(status).chain(superseded);
+        for it in absent.filter(|it| self.covers(configuration, it.primitive, it.node)) {
             lines.push(format!("{it}. If {0} is off, run `lockstep cluster confirm-off {0}`", it.node));
         }
         lines

@@ -49,7 +49,7 @@ pub fn locate(context: &Context<'_>, output: &mut Output) -> Result<(), Failure>
     if list.children.is_empty() && !context.line.quiet {
         eprintln!("resource {id} is NOT running");
     }
-    context.snapshot.unconfirmed(id).iter().for_each(|it| eprintln!("WARNING: {it}"));
+    context.snapshot.warn_of_unconfirmed(id);
     output.element(list);
     Ok(())
 }

@@ -243,8 +243,16 @@ impl Snapshot {
     /// The primitives of the resource `id` that may be active on an absent node.
     pub fn unconfirmed(&self, id: &str) -> Vec<Unconfirmed<'_>> {
         let primitives = self.configuration().primitives_of(id);
-        let all = self.daemon.iter().flat_map(unconfirmed::all);
+        let all = self.daemon.iter().flat_map(unconfirmed::held);
         all.filter(|it| primitives.iter().any(|primitive| primitive.id == it.primitive)).collect()
+    }
+
+    /// Warns on standard error wherever the resource `id` may be active although no member says so.
+    pub fn warn_of_unconfirmed(&self, id: &str) {
+        let primitives = self.configuration().primitives_of(id);
+        let superseded = self.daemon.iter().flat_map(unconfirmed::superseded);
+        let own = superseded.filter(|it| primitives.iter().any(|primitive| primitive.id == it.primitive));
+        self.unconfirmed(id).into_iter().chain(own).for_each(|it| eprintln!("WARNING: {it}"));
     }
 
     /// What the cluster's own scheduler is given.

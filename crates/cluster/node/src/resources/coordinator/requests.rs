@@ -229,6 +229,7 @@ impl Term<'_> {
                 .collect(),
             awaiting_fencing: self.verdict.holds().resources(),
             unaccounted: self.verdict.holds().unaccounted().clone(),
+            superseded: BTreeMap::new(),
             detached: detached.collect(),
             attributes: attributes.collect(),
             leaving: self

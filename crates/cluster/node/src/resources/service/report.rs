@@ -57,6 +57,8 @@ impl PolledStatus {
                         id.clone(),
                         Instance { level: *level, fingerprint: *fingerprint, ..Instance::default() },
                     );
+                } else if *level > Level::Stopped {
+                    status.superseded.entry(node.clone()).or_default().insert(primitive_id(id).to_owned());
                 }
             }
         }
