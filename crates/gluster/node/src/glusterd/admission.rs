@@ -66,7 +66,7 @@ pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Resu
              is lost, {OTHER_BRICKS} 'reset-brick … commit force' for this one"
         ),
         (_, Origin::UncountedCopy) => format!(
-            "is a copy that was made without 'reset-brick … start', so nothing shows that it is whole. Compare it with the \
+            "is a copy whose original 'reset-brick … start' has not counted, so nothing shows that it is whole. Compare it with the \
              original, as by 'diff -r --no-dereference'. If they are equal, {OTHER_BRICKS} 'reset-brick … start' and \
              'reset-brick … commit force' for this one"
         ),

@@ -204,7 +204,7 @@ impl Commands {
             }
             Request::Start { volume, force } => self.volumes.start(&pool, volume, force, invocation)?,
             Request::Stop { volume, force } => self.volumes.stop(&pool, volume, force)?,
-            Request::Delete { volume } => self.volumes.delete(&pool, volume)?,
+            Request::Delete { volume } => self.volumes.delete(&pool, volume, loss)?,
             Request::Set { volume, options } => return self.options.set(&pool, volume, options),
             Request::Reset { volume, key } => return self.options.reset(&pool, volume, key),
             Request::Profile { volume, is_on } => {

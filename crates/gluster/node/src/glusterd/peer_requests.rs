@@ -92,12 +92,10 @@ impl PeerRequests {
         let Ok(volume) = pool.volume(name) else { return Ok(()) };
         let Ok(brick) = self.local.brick(volume, path) else { return Ok(()) };
         let record = ServiceRecord::new(&self.local, volume.id, brick);
-        record
-            .begin_reset()
-            .map_err(|error| Refusal(format!("cannot record that {brick} is being reset: {error}")))?;
+        let unrecorded = |error| Refusal(format!("cannot record that {brick} is being reset: {error}"));
+        record.begin_reset().map_err(unrecorded)?;
         self.processes.stop_brick(name, brick);
-        record.disown_copies();
-        Ok(())
+        record.choose_original().map_err(unrecorded)
     }
 
     /// Executes a request from a peer, or from this server itself.

@@ -162,10 +162,10 @@ impl VolumeAdmin {
         Err(outcome::partial("the volume is stopped", &failure))
     }
 
-    pub fn delete(&self, pool: &Pool, volume: String) -> Result<(), Refusal> {
+    pub fn delete(&self, pool: &Pool, volume: String, loss: DataLoss) -> Result<(), Refusal> {
         pool.volume(&volume)?;
         // An unreachable server would keep serving its bricks, with no command left to stop them.
-        if self.servers.peer_status().iter().any(|peer| !peer.is_connected) {
+        if loss == DataLoss::Refused && self.servers.peer_status().iter().any(|peer| !peer.is_connected) {
             return Refusal::new("Some of the peers are down");
         }
         self.proposer.propose(pool, Change::Delete { volume })

@@ -111,7 +111,11 @@ fn a_copy_without_replicas_starts_only_as_the_message_says() {
     lab.expect_status("a", "gluster volume start v force", 1);
     lab.inside("a", "diff -r --no-dereference /bricks/original /bricks/2");
     gluster(&lab, "a", START_RESET);
-    lab.inside("a", "cd /bricks && sync -f . && cp -a 2 unflushed && rm -r 2 && mv unflushed 2");
+    // A repeated command does not take an incomplete copy for the original.
+    lab.inside("a", "cd /bricks && mv 2 counted && cp -a counted 2 && : > 2/f");
+    gluster(&lab, "a", START_RESET);
+    refuses(&lab, COMMIT_RESET, "is incomplete or altered");
+    lab.inside("a", "cd /bricks && rm -r 2 && sync -f . && cp -a counted 2");
     gluster(&lab, "a", COMMIT_RESET);
     lab.fault(&["power-cut", "a"]);
     lab.fault(&["power-on", "a"]);
@@ -121,6 +125,14 @@ fn a_copy_without_replicas_starts_only_as_the_message_says() {
     );
     lab.wait_until(TIMEOUT, "a", "gluster volume status v | grep 'a:/bricks/2 .* Y '");
     write_files(&lab, "new");
+
+    kill_brick(&lab, "a", "2");
+    lab.inside("a", "mv /bricks/2 /bricks/unmounted");
+    gluster(&lab, "a", START_RESET);
+    lab.inside("a", "cp -a /bricks/unmounted /bricks/2 && : > /bricks/2/f");
+    refuses(&lab, COMMIT_RESET, "nothing shows that it is whole");
+    lab.inside("a", "cd /bricks && rm -r 2 && mv unmounted 2");
+    gluster(&lab, "a", COMMIT_RESET);
 
     gluster(&lab, "a", "volume stop v");
     lab.inside("a", "cd /bricks && mv 2 lost && mv original 2");

@@ -221,6 +221,9 @@ fn a_former_majority_does_not_undo_a_new_pool() {
     lab.wait_until(TIMEOUT, "a", "lockstep status | grep 'b has not been probed since --force-new-pool'");
     lab.inside("a", "gluster pool list | grep -w b | grep Disconnected");
     lab.expect_status("a", "gluster volume create across a:/bricks/x b:/bricks/x", 1);
+    gluster(&lab, "a", "volume create spare a:/bricks/s");
+    refuses(&lab, "volume delete spare", "Some of the peers are down");
+    gluster(&lab, "a", "--accept-data-loss volume delete spare");
     assert_eq!(lab.inside("a", "sleep 10; gluster volume list"), "fresh\n");
 
     for server in ["b", "c"] {

@@ -27,7 +27,7 @@ pub enum Origin {
     Current,
     /// Nothing says that it is not this brick, and the server has no record of the brick.
     Unrecorded,
-    /// It is a copy of the last one to serve, made without `reset-brick … start`, and so perhaps incomplete.
+    /// It is a copy of the last one to serve, which `reset-brick … start` has not seen, and so perhaps incomplete.
     UncountedCopy,
     /// Another directory was the last to serve as this brick.
     Superseded,
@@ -91,13 +91,15 @@ fn origin(local: &LocalServer, volume_id: Uuid, brick: &Brick, has_entries: bool
     let record = ServiceRecord::new(local, volume_id, brick);
     match (Stamp::of_directory(volume_id, brick), record.read()) {
         (Some(found), Some(recorded)) if found.matches(&recorded) => {
-            if found.is_copied(brick) && !record.is_being_reset() {
+            if found.is_copied(brick) && !record.has_original() {
                 Origin::UncountedCopy
             } else {
                 Origin::Current
             }
         }
         (Some(found), _) if has_entries && found.brick_id != brick.id => Origin::OtherBrick(found.brick_name),
+        // A command has just given the directory the volume's id.
+        (None, Some(_)) if !is_served => Origin::Plain,
         (_, Some(_)) => Origin::Superseded,
         (_, None) => Origin::Unrecorded,
     }

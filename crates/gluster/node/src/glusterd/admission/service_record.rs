@@ -24,6 +24,9 @@ use crate::place::Place;
 
 const STAMP_BYTES_MAX: u64 = 16 << 10;
 
+/// The contents of the reset mark for [`ServiceRecord::has_original`].
+const ORIGINAL_SEEN: &[u8] = b"original\n";
+
 #[derive(Deserialize, Serialize)]
 pub(super) struct Stamp {
     volume_id: Uuid,
@@ -131,8 +134,27 @@ impl<'a> ServiceRecord<'a> {
     /// Records that a brick is stopped while its files may be copied to a new disk. If it ran again by itself, it could be
     /// from an incomplete copy, or the copy would lack what clients then write.
     pub fn begin_reset(&self) -> io::Result<()> {
+        if self.is_being_reset() { Ok(()) } else { self.write_reset_mark(b"") }
+    }
+
+    fn write_reset_mark(&self, contents: &[u8]) -> io::Result<()> {
         fs::create_dir_all(&self.store)?;
-        write_atomically(&self.reset_mark(), b"", 0o600)
+        write_atomically(&self.reset_mark(), contents, 0o600)
+    }
+
+    /// Must follow the stop for a reset. If the brick's directory is there, it becomes the original that may be copied.
+    /// A repeated command changes nothing, because a copy may be in its place by then.
+    pub fn choose_original(&self) -> io::Result<()> {
+        if self.has_original() || !self.is_current() {
+            return Ok(());
+        }
+        self.disown_copies();
+        self.write_reset_mark(ORIGINAL_SEEN)
+    }
+
+    /// Whether the present reset has seen the brick's directory, so that a copy can be compared with its inventory.
+    pub fn has_original(&self) -> bool {
+        fs::read(self.reset_mark()).is_ok_and(|contents| contents == ORIGINAL_SEEN)
     }
 
     pub fn is_being_reset(&self) -> bool {
