@@ -75,6 +75,9 @@ impl BrickSupervisor {
             .map_err(io::Error::other)?;
         brick_path::require_mark(&brick.path, volume.id, false).map_err(io::Error::other)?;
         admission::check_start(&self.local, volume, brick).map_err(io::Error::other)?;
+        // The record must outlast an attempt without the directory.
+        std::fs::metadata(&brick.path)
+            .map_err(|why| io::Error::new(why.kind(), format!("{}: {why}", brick.path)))?;
         let record = ServiceRecord::new(&self.local, volume.id, brick);
         record.flush_foreign_files()?;
         record.forget_predecessor()?;

@@ -98,6 +98,13 @@ impl PeerRequests {
         record.choose_original().map_err(unrecorded)
     }
 
+    fn disown(&self, name: &str, path: &str) -> Result<(), Refusal> {
+        let pool = self.local.pool();
+        let volume = pool.volume(name)?;
+        let record = ServiceRecord::new(&self.local, volume.id, self.local.brick(volume, path)?);
+        record.disown_all().map_err(|error| Refusal(error.to_string()))
+    }
+
     /// Executes a request from a peer, or from this server itself.
     pub fn handle(&self, request: PeerRequest) -> PeerReply {
         let done =
@@ -209,6 +216,7 @@ impl PeerRequests {
             PeerRequest::FenceBrick { volume, path } => done(self.provisional.fence(&volume, &path)),
             PeerRequest::ResumeBrick { volume, path } => done(self.provisional.resume(&volume, &path)),
             PeerRequest::ReinstateBrick { volume, path } => done(self.provisional.reinstate(&volume, &path)),
+            PeerRequest::DisownBrick { volume, path } => done(self.disown(&volume, &path)),
             PeerRequest::PauseMounts { volume } => {
                 self.watchers.pause_mounts(&volume);
                 PeerReply::Done

@@ -255,6 +255,11 @@ pub enum PeerRequest {
         volume: String,
         path: String,
     },
+    /// Makes every directory that has served as the brick outdated. Needs protocol 1.
+    DisownBrick {
+        volume: String,
+        path: String,
+    },
     /// Reads a brick's heal state from its disk. The brick need not be in the configuration yet.
     InspectBrick {
         volume: String,

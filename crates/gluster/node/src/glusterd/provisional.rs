@@ -122,7 +122,11 @@ impl Provisional {
         let pool = self.local.pool();
         let volume = pool.volume(name)?;
         let record = ServiceRecord::new(&self.local, volume.id, self.local.brick(volume, path)?);
-        record.forget().map_err(|error| Refusal(error.to_string()))?;
+        // A full disk takes no new stamp, and must serve all the same.
+        record
+            .flush_foreign_files()
+            .and_then(|()| record.replace().or_else(|_| record.forget()))
+            .map_err(|error| Refusal(error.to_string()))?;
         self.resume(name, path)
     }
 

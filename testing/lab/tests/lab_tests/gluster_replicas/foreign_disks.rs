@@ -58,9 +58,16 @@ fn a_replaced_disk_returns_only_as_the_last_copy() {
     // Both disks are lost, and the old one is all that is left.
     kill_brick(&lab, "a", "1");
     kill_brick(&lab, "a", "2");
-    lab.inside("a", "cd /bricks && rm -r 1 2 && mv old 2");
+    lab.inside("a", "cd /bricks && mv 1 newer && rm -r 2 && mv old 2");
     let output = gluster(&lab, "a", &format!("{COMMIT_RESET} 2>&1"));
     assert!(output.contains("another directory has served as a:/bricks/2"), "{output}");
+    lab.inside("a", "mv /bricks/newer /bricks/1");
+    refuses(
+        &lab,
+        "volume reset-brick v a:/bricks/1 a:/bricks/1 commit force",
+        "a:/bricks/1 is not the directory that last served",
+    );
+    lab.inside("a", "rm -r /bricks/1");
     gluster(&lab, "a", "volume reset-brick v a:/bricks/1 a:/bricks/1 commit");
     await_healed(&lab, "a", 2);
     assert_eq!(lab.inside("a", "cat /bricks/1/f /bricks/2/f"), "old\nold\n");
@@ -128,8 +135,11 @@ fn a_copy_without_replicas_starts_only_as_the_message_says() {
 
     kill_brick(&lab, "a", "2");
     lab.inside("a", "mv /bricks/2 /bricks/unmounted");
+    lab.expect_status("a", "gluster volume start v force", 1);
     gluster(&lab, "a", START_RESET);
     lab.inside("a", "cp -a /bricks/unmounted /bricks/2 && : > /bricks/2/f");
+    refuses(&lab, COMMIT_RESET, "nothing shows that it is whole");
+    lab.inside("a", "rm /var/lib/glusterd/lockstep/served-bricks/*.json");
     refuses(&lab, COMMIT_RESET, "nothing shows that it is whole");
     lab.inside("a", "cd /bricks && rm -r 2 && mv unmounted 2");
     gluster(&lab, "a", COMMIT_RESET);

@@ -90,13 +90,14 @@ fn origin(local: &LocalServer, volume_id: Uuid, brick: &Brick, has_entries: bool
     }
     let record = ServiceRecord::new(local, volume_id, brick);
     match (Stamp::of_directory(volume_id, brick), record.read()) {
-        (Some(found), Some(recorded)) if found.matches(&recorded) => {
-            if found.is_copied(brick) && !record.has_original() {
-                Origin::UncountedCopy
-            } else {
-                Origin::Current
-            }
+        (Some(found), recorded)
+            if recorded.as_ref().map_or(found.is_of(brick), |recorded| found.matches(recorded))
+                && found.is_copied(brick)
+                && !record.has_original() =>
+        {
+            Origin::UncountedCopy
         }
+        (Some(found), Some(recorded)) if found.matches(&recorded) => Origin::Current,
         (Some(found), _) if has_entries && found.brick_id != brick.id => Origin::OtherBrick(found.brick_name),
         // A command has just given the directory the volume's id.
         (None, Some(_)) if !is_served => Origin::Plain,

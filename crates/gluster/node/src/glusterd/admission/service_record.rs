@@ -47,6 +47,10 @@ impl Stamp {
         self.serial == recorded.serial || self.predecessor == Some(recorded.serial)
     }
 
+    pub fn is_of(&self, brick: &Brick) -> bool {
+        self.brick_name == brick.to_string()
+    }
+
     /// Whether this stamp has been copied into the brick's directory with the files of another.
     pub fn is_copied(&self, brick: &Brick) -> bool {
         self.birth.zip(birth_of(brick)).is_some_and(|(stamped, found)| stamped != found)
@@ -145,10 +149,14 @@ impl<'a> ServiceRecord<'a> {
     /// Must follow the stop for a reset. If the brick's directory is there, it becomes the original that may be copied.
     /// A repeated command changes nothing, because a copy may be in its place by then.
     pub fn choose_original(&self) -> io::Result<()> {
-        if self.has_original() || !self.is_current() {
+        let is_unrecorded = || {
+            let found = Stamp::of_directory(self.volume_id, self.brick);
+            self.read().is_none() && found.is_some_and(|stamp| stamp.is_of(self.brick))
+        };
+        if self.has_original() || !self.is_current() && !is_unrecorded() {
             return Ok(());
         }
-        self.disown_copies();
+        self.log_failure(self.stamp());
         self.write_reset_mark(ORIGINAL_SEEN)
     }
 
@@ -211,22 +219,36 @@ impl<'a> ServiceRecord<'a> {
         }
     }
 
-    fn replace(&self) -> io::Result<()> {
+    /// Makes the directory at the brick's path the current one.
+    pub fn replace(&self) -> io::Result<()> {
         self.forget()?;
         self.stamp()
     }
 
+    /// Makes every directory that has served as the brick outdated, wherever it is.
+    pub fn disown_all(&self) -> io::Result<()> {
+        self.store_stamp(&self.new_stamp()?)
+    }
+
     fn stamp(&self) -> io::Result<()> {
-        let stamp = serde_json::to_vec(&Stamp {
+        let stamp = self.new_stamp()?;
+        write_atomically(&stamp_file(self.brick), &stamp, 0o600)?;
+        self.store_stamp(&stamp)
+    }
+
+    fn new_stamp(&self) -> serde_json::Result<Vec<u8>> {
+        serde_json::to_vec(&Stamp {
             volume_id: self.volume_id,
             brick_id: self.brick.id.clone(),
             brick_name: self.brick.to_string(),
             serial: random::uuid(),
             predecessor: self.read().map(|recorded| recorded.serial),
             birth: birth_of(self.brick),
-        })?;
-        write_atomically(&stamp_file(self.brick), &stamp, 0o600)?;
+        })
+    }
+
+    fn store_stamp(&self, stamp: &[u8]) -> io::Result<()> {
         fs::create_dir_all(&self.store)?;
-        write_atomically(&self.file(), &stamp, 0o600)
+        write_atomically(&self.file(), stamp, 0o600)
     }
 }

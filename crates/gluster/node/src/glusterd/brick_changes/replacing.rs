@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use gluster_api::{Brick, BrickSpec, ProcessRole, Refusal, VolumeState};
+use gluster_api::{Brick, BrickSpec, ProcessRole, Refusal, Volume, VolumeState, outcome};
 use gluster_engine::pool::{Change, Pool};
 
 use super::BrickChanges;
@@ -126,6 +126,9 @@ impl BrickChanges {
                 self.servers.order(bricks[0].server, &bricks[0].host, request, Phase::PreValidation)
             },
         )?;
+        if is_reinstated {
+            self.disown_replicas(volume, only_copy)?;
+        }
         let outdated = || {
             format!(
                 "Warning: another directory has served as {only_copy} since this one did. The volume lacks what was \
@@ -133,6 +136,23 @@ impl BrickChanges {
             )
         };
         Ok(warning.or_else(|| is_reinstated.then(outdated)))
+    }
+
+    /// The former disks of the other replicas do not blame a reinstated one for what it lacks. If one of them returned,
+    /// both would pass for current.
+    fn disown_replicas(&self, volume: &Volume, reinstated: &Brick) -> Result<(), Refusal> {
+        let set = volume.sets().filter(|set| set.contains(reinstated)).flatten();
+        for other in set.filter(|other| *other != reinstated) {
+            let request = PeerRequest::DisownBrick { volume: volume.name.clone(), path: other.path.clone() };
+            self.servers.require(other.server, &other.host, request, Phase::PreValidation).map_err(
+                |why| {
+                    let danger =
+                        Refusal(format!("{why}. Never mount the former disk of {other} in its place"));
+                    outcome::partial(format!("{reinstated} serves again"), &danger)
+                },
+            )?;
+        }
+        Ok(())
     }
 
     /// `reset-brick … start`: stops the brick's process so that its disk can be replaced. Returns a warning if its files
