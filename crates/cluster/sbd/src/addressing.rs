@@ -2,6 +2,7 @@
 //! an error, and resets no node.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use crate::devices;
@@ -62,4 +63,13 @@ pub fn check_slot_is_read(written: Vec<PathBuf>, slot: &str) -> Result<(), Strin
         return Ok(());
     }
     Err(DiskError::Abandoned(slot.to_owned()).to_string())
+}
+
+/// Those of the devices `written` that are none of the devices `read`, if they are half or more. Unlike
+/// [`check_addressed_disks`] this reads no disk, and so takes two paths to one disk for two disks.
+pub fn other_devices<'a>(written: &'a [PathBuf], read: &[PathBuf]) -> Vec<&'a PathBuf> {
+    let number = |path: &PathBuf| path.metadata().ok().map(|found| found.rdev());
+    let is_read = |path: &PathBuf| read.iter().any(|own| own == path || number(own) == number(path));
+    let others = Vec::from_iter(written.iter().filter(|path| !is_read(path)));
+    if read.is_empty() || 2 * others.len() < written.len() { Vec::new() } else { others }
 }

@@ -27,7 +27,7 @@ pub mod settings;
 mod watch;
 mod watchdog;
 
-pub use addressing::{check_addressed_disks, check_slot_is_read};
+pub use addressing::{check_addressed_disks, check_slot_is_read, other_devices};
 pub use agent::{agent_command_line, fence_external_sbd};
 pub use command::{command_line, sbd};
 pub use confirmation::ReportedFencing;

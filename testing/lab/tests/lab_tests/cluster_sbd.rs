@@ -356,6 +356,11 @@ fn disk_a_device_that_names_another_disk_or_slot_fences_no_node() {
     };
     let refusal = refusal_with("sbd_device=/dev/spare");
     assert!(refusal.contains("no node reads its messages on /dev/spare"), "{refusal}");
+    lab.wait_until(
+        TIMEOUT,
+        "a",
+        "lockstep status | grep 'pill writes to /dev/spare, which sbd on a does not read'",
+    );
     let refusal = refusal_with("port=other");
     assert!(refusal.contains("it writes to the slot `other`"), "{refusal}");
     lab.inside("a", "sed -i 's|=/dev/sbd|=/dev/spare|' /etc/default/sbd && grep spare /etc/default/sbd");

@@ -392,13 +392,17 @@ fn nothing_stops_under_an_unmanaged_resource_that_is_ordered_after_it() {
         return;
     }
     let lab = cluster("undermined", 3);
-    let web = format!("primitive web {SLEEPER}\ngroup site web\nlocation here site inf: a");
+    let web = format!("primitive web {SLEEPER}\ngroup site web\nlocation here site rule -inf: #uname ne a");
     let base = "delete first second\nclone dbs db\norder after Mandatory: dbs site";
     lab.inside("a", &format!("crm -w resource stop db && crm -w configure <<END\n{web}\n{base}\nEND"));
     lab.inside("a", "crm -w resource start db && crm resource status web | grep 'on: a'");
     lab.inside("a", "crm -w resource unmanage web");
     assert!(lab.expect_status("a", "crm -w node standby a", 1).contains("web is still active on a"));
     lab.inside("a", "test -e /run/db && crm -w resource manage web && test ! -e /run/db");
+    lab.inside(
+        "a",
+        "crm -w node online a && crm -w node standby a 2>&1 | grep 'no other node has taken over web'",
+    );
 }
 
 #[test]

@@ -14,8 +14,12 @@ use crate::{CommandResult, crm_attribute, crm_resource, manager, stonith_admin};
 pub fn run(command: &Node, options: Options) -> CommandResult {
     match command {
         Node::Standby(nodes) => {
-            let names = standby(&nodes.names)?;
-            if options.wait { Stop::Nodes(&names).complete() } else { Ok(()) }
+            if !options.wait {
+                return standby(&nodes.names).map(drop);
+            }
+            let before = Snapshot::load()?;
+            Stop::Nodes(&standby(&nodes.names)?).complete()?;
+            warn_of_outages(&before)
         }
         Node::Online(nodes) => set_standby(&or_local(&nodes.names)?, false),
         Node::Maintenance(nodes) => set_maintenance(&or_local(&nodes.names)?, "true"),
@@ -72,6 +76,19 @@ fn or_local(names: &[String]) -> Result<Vec<String>, String> {
 }
 
 /// Returns the nodes' names.
+/// A resource stops instead of moving if no other node can run it, as while the other disk of its mirror is incomplete.
+fn warn_of_outages(before: &Snapshot) -> CommandResult {
+    let after = Snapshot::load()?;
+    let runs =
+        |snapshot: &Snapshot, id: &str| snapshot.instances(id).iter().any(|own| !own.running_on.is_empty());
+    let ids = before.configuration().primitives().map(|primitive| primitive.id.as_str());
+    let stopped = Vec::from_iter(ids.filter(|id| runs(before, id) && !runs(&after, id)));
+    if !stopped.is_empty() {
+        eprintln!("WARNING: no other node has taken over {}; `lockstep status` says why", stopped.join(", "));
+    }
+    Ok(())
+}
+
 fn standby(words: &[String]) -> CommandResult<Vec<String>> {
     let (names, lifetime): (&[String], &str) = match words.split_last() {
         Some((last, names)) if ["reboot", "forever"].contains(&last.as_str()) => (names, last),

@@ -210,7 +210,12 @@ pub fn restart(context: &Context<'_>, output: &mut Output) -> Result<(), Failure
             false => Err(Failure::new(exit::ERROR, format!("{id} did not {verb}; see `crm status`"))),
         }
     };
-    let stopped = expect(false, "stop");
+    let stopped = expect(false, "stop").map_err(|why| {
+        Failure::new(
+            why.status,
+            format!("{why}\nThe outcome is unknown: {id} may still stop and start again"),
+        )
+    });
     let overruled = manager::transact(|cib| {
         ban.inspect(|(clone, node)| moving::lift_ban(cib, clone, node, earlier_ban.as_ref()));
         let Restoration { adjustments, objection } = roles.restoration(cib)?;

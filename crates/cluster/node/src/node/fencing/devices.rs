@@ -115,6 +115,13 @@ impl Devices {
             .filter_map(|entry| Some((entry.id.as_str(), entry.users.values().next()?.addressed_port(node))))
     }
 
+    /// The id of each device that `node` may use, and the SBD disks that its parameters name there.
+    pub(super) fn sbd_disks<'a>(&'a self, node: &'a str) -> impl Iterator<Item = (&'a str, Vec<PathBuf>)> {
+        self.entries
+            .iter()
+            .filter_map(|entry| Some((entry.id.as_str(), self.get(&entry.id, node)?.sbd_disks())))
+    }
+
     /// The id of each device that uses SBD's disks, and its shortest timeout for `action`.
     pub(super) fn sbd_timeouts(
         &self,

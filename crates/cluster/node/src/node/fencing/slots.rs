@@ -91,6 +91,15 @@ impl State {
 
     /// Raises each node that may run resources and does not read a device's messages.
     pub(in crate::node) fn check_slots(&self, subject: &mut Subject) {
+        let (own_name, status) = (self.name_of(self.id()), self.fencing.sbd.as_ref());
+        for (id, written) in self.fencing.devices.sbd_disks(&own_name) {
+            let read = status.map_or(&[][..], |status| &status.devices);
+            if let Some(other) = cluster_sbd::other_devices(&written, read).first() {
+                let why =
+                    format!("{id} writes to {}, which sbd on {own_name} does not read", other.display());
+                subject.raise_for(&condition::CLUSTER_SBD_UNWATCHED, id, why);
+            }
+        }
         for (id, name) in self.names() {
             let may_be_active =
                 self.absences.incarnation(id).is_none_or(|absent| self.absences.may_be_active(absent));
