@@ -351,6 +351,10 @@ fn no_tool_takes_a_mount_from_under_its_service() {
         ("cibadmin --replace --xml-file /run/renamed.xml".to_owned(), "would become `data`"),
         (format!("crm configure primitive data {mount}"), "`data` would control the same thing"),
         (
+            "crm configure primitive data ocf:lockstep:Filesystem params device=x directory=/srv/ fstype=tmpfs".to_owned(),
+            "`data` would control the same thing",
+        ),
+        (
             "crm configure <<END\nmodgroup site remove fs\nlocation away fs inf: b\nEND".to_owned(),
             "`fs` would stop or move under `db`",
         ),

@@ -4,24 +4,21 @@
 //! The cluster stops a primitive whose id disappears, and no longer knows what depended on it. Another one for the same
 //! mount, address or service is probed before that stop, so it even counts as running afterwards.
 
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use cluster_cib::Element;
-use cluster_model::{Attributes, Configuration, Primitive, evaluate};
+use cluster_model::{Agent, Attributes, Configuration, Primitive, evaluate};
 use cluster_scheduler::{ActionKind, schedule};
 use jiff::ZonedDateTime;
 
 use crate::daemon::RequestError;
 use crate::display::Snapshot;
 
-/// The OCF agents whose primitives control the same thing if these parameters are equal.
-const IDENTIFYING_PARAMETERS: [(&str, &[&str]); 4] = [
-    ("Filesystem", &["device", "directory"]),
-    ("IPaddr", &["ip"]),
-    ("IPaddr2", &["ip"]),
-    ("drbd", &["drbd_resource"]),
-];
+/// The OCF agents of any provider, each with the parameter that names what it controls.
+const IDENTIFYING_PARAMETERS: [(&str, &str); 4] =
+    [("Filesystem", "directory"), ("IPaddr", "ip"), ("IPaddr2", "ip"), ("drbd", "drbd_resource")];
 
 static IS_OVERRULED: AtomicBool = AtomicBool::new(false);
 
@@ -30,15 +27,21 @@ pub fn overrule_safeguard() {
     IS_OVERRULED.store(true, Relaxed);
 }
 
-/// Whether the two are known to control the same mount, address, mirror or service.
-fn are_twins(one: &Primitive, other: &Primitive) -> bool {
-    if one.id == other.id || one.agent != other.agent || one.is_fence_device() {
-        return false;
+/// The kind and the name of the mount, address, mirror or service that a primitive controls, if that is known.
+fn subject_of(primitive: &Primitive) -> Option<(&'static str, String)> {
+    let Agent { class, name, .. } = &primitive.agent;
+    if class != "ocf" {
+        return (!primitive.is_fence_device())
+            .then(|| ("unit", name.trim_end_matches(".service").to_owned()));
     }
-    let [first, second] = [one, other].map(|own| evaluate(&own.parameters, &Attributes::new()));
-    let is_equal = |name: &&str| first.contains_key(*name) && first.get(*name) == second.get(*name);
-    let identifying = IDENTIFYING_PARAMETERS.iter().find(|(agent, _)| *agent == one.agent.name);
-    one.agent.class != "ocf" || identifying.is_some_and(|(_, names)| names.iter().all(is_equal))
+    let (_, parameter) = IDENTIFYING_PARAMETERS.iter().find(|(agent, _)| agent == name)?;
+    let value = evaluate(&primitive.parameters, &Attributes::new()).remove(*parameter)?;
+    // The components of a path ignore repeated and trailing slashes.
+    Some((parameter, PathBuf::from_iter(Path::new(&value).components()).display().to_string()))
+}
+
+fn are_twins(one: &Primitive, other: &Primitive) -> bool {
+    one.id != other.id && subject_of(one).is_some_and(|subject| subject_of(other) == Some(subject))
 }
 
 /// The cluster's state, and the configuration that is to replace its own.
@@ -93,7 +96,10 @@ impl Proposal<'_> {
         if !self.is_running(id) {
             return None;
         }
-        if let Some(twin) = self.new.primitives().find(|other| are_twins(kept, other) && self.is_new(other)) {
+        let was_twin =
+            |id: &str| self.snapshot.configuration().primitive(id).is_some_and(|old| are_twins(kept, old));
+        let is_new_twin = |other: &&Primitive| are_twins(kept, other) && !was_twin(&other.id);
+        if let Some(twin) = self.new.primitives().find(is_new_twin) {
             return Some(format!(
                 "`{id}` is running, and `{}` would control the same thing: stop it first",
                 twin.id
