@@ -447,9 +447,11 @@ impl Controller {
             Some(ActionType::Demote) => Level::Promoted,
             _ => return false,
         };
-        let Some((id, member)) = task.resource().zip(self.latest(node)).filter(|_| self.has_quorum) else {
+        if !self.has_quorum {
             return false;
-        };
+        }
+        let Some(id) = task.resource() else { return false };
+        let Some(member) = self.latest(node) else { return false };
         // The node's maintenance would have prevented the task.
         let is_managed = |id: &str| management::is_managed(&self.configuration, id, &Attributes::new());
         management::is_needed_by_unmanaged(&self.configuration, &member.report, (id, left), is_managed)

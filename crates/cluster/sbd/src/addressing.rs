@@ -23,8 +23,12 @@ fn disk_ids(settings: &Settings) -> impl Iterator<Item = Option<String>> + use<>
 /// # Errors
 /// A sentence that names those devices.
 pub fn check_addressed_disks(written: Vec<PathBuf>, read: &BTreeSet<String>) -> Result<(), String> {
-    let (agent, service) = (Settings::of_fence_device(written), Settings::of_fence_device(Vec::new()));
+    let agent = Settings::of_fence_device(written);
+    let service = Settings::of_fence_device(Vec::new());
     let written = &agent.devices;
+    if written.is_empty() {
+        return Ok(());
+    }
     let read_ids: Option<BTreeSet<String>> = if !read.is_empty() {
         Some(read.clone())
     } else if service.devices.is_empty() || written.iter().all(|path| service.devices.contains(path)) {
@@ -32,7 +36,7 @@ pub fn check_addressed_disks(written: Vec<PathBuf>, read: &BTreeSet<String>) -> 
     } else {
         disk_ids(&service).collect()
     };
-    let Some(read_ids) = read_ids.filter(|_| !written.is_empty()) else { return Ok(()) };
+    let Some(read_ids) = read_ids else { return Ok(()) };
     let mut foreign = Vec::new();
     for (path, id) in written.iter().zip(disk_ids(&agent)) {
         if id.is_some_and(|id| !read_ids.contains(&id)) {

@@ -362,7 +362,8 @@ impl Watcher {
         let slot_name = has_devices.then(|| self.settings.node.clone());
         let disks = state.disk_ids.iter().flatten().flatten().copied().map(protocol::disk_name).collect();
         let msgwait = has_devices.then(|| seconds(msgwait_s));
-        let (resets_after, devices) = (timeout.filter(|_| !has_devices), self.settings.devices.clone());
+        let resets_after = if has_devices { None } else { timeout };
+        let devices = self.settings.devices.clone();
         Status { resets_after, slot_name, disks, devices, msgwait, problems }
     }
 }

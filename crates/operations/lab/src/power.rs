@@ -144,11 +144,15 @@ impl FuseConnections {
 /// Waits until a server's init has exited. If the server resets itself, its last process unmounts its file systems, and
 /// can wait for ever for a FUSE connection that it served itself. That would block sync(2) on the whole host.
 pub fn await_exit(lab: &Lab, init: Process) {
-    let (mut connections, mut was_exiting) = (FuseConnections::default(), false);
+    let mut connections = FuseConnections::default();
+    let mut was_exiting = false;
     while !init.wait_for_exit(KILL_TIMEOUT) {
         // An exiting process has left its mount namespace.
         match mountinfo::of(init.pid) {
-            Ok(mounts) => (connections, was_exiting) = (FuseConnections::of(&mounts), false),
+            Ok(mounts) => {
+                connections = FuseConnections::of(&mounts);
+                was_exiting = false;
+            }
             Err(_) if was_exiting => std::mem::take(&mut connections).abort(lab),
             Err(_) => was_exiting = true,
         }

@@ -74,9 +74,11 @@ impl Stop<'_> {
             let covered = report.iter().filter(|(id, _)| self.covers(configuration, id, node));
             lines.extend(covered.filter_map(|(id, instance)| why_active(snapshot, id, node, instance)));
         }
-        let superseded = unconfirmed::superseded(status).filter(|_| !matches!(self, Self::Restart(_)));
-        let absent = unconfirmed::held(status).chain(superseded);
-        for it in absent.filter(|it| self.covers(configuration, it.primitive, it.node)) {
+        let mut absent = Vec::from_iter(unconfirmed::held(status));
+        if !matches!(self, Self::Restart(_)) {
+            absent.extend(unconfirmed::superseded(status));
+        }
+        for it in absent.iter().filter(|it| self.covers(configuration, it.primitive, it.node)) {
             lines.push(format!("{it}. If {0} is off, run `lockstep cluster confirm-off {0}`", it.node));
         }
         lines

@@ -25,7 +25,8 @@ impl BrickConnections {
         for other in self.all().iter().filter(|other| !other.is_removed.load(Acquire)) {
             match &*other.membership.lock() {
                 Some(theirs) if theirs.has_lost(&own) => {
-                    let (former, witness) = (&own.brick, &theirs.brick);
+                    let former = &own.brick;
+                    let witness = &theirs.brick;
                     return Err(io::Error::other(format!("{former} has left the set of {witness}")));
                 }
                 Some(theirs) if own.has_lost(theirs) => other.liveness.close(),

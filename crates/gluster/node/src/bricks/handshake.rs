@@ -65,7 +65,8 @@ impl BrickService {
                     reclaimed = self.reclaim_writes(&binding.brick, &session.client, mount as u64, &wanted);
                 }
                 let export = &self.bricks[binding.number].export;
-                let (id, membership) = (export.volume_id, Place::membership(&export.name, export.volume_id));
+                let id = export.volume_id;
+                let membership = Place::membership(&export.name, id);
                 let id = (!id.is_nil()).then(|| ("volume-id", Value::text(id.to_string())));
                 let agreed = binding.has_leases.then_some((lease::FEATURE_KEY, Value::Int(lease::REVISION)));
                 if handshake.contains(gluster_format::bitrot::KNOWS_DAMAGE) {

@@ -100,7 +100,9 @@ impl Commands {
             self.membership.end_stale_invitation()?;
         }
         let pool = self.local.pool();
-        if let Some(successor) = self.local.successor().filter(|_| !request.is_query()) {
+        if !request.is_query()
+            && let Some(successor) = self.local.successor()
+        {
             return Refusal::new(format!(
                 "{}. Run the command there, and probe this server from there",
                 successor.describe(&pool)

@@ -95,7 +95,9 @@ impl StandingCheck {
         }
         let (own, (sender, answers)) = (self.local.id, channel());
         for peer in pool.peers.iter().map(|peer| peer.id).filter(|peer| *peer != own) {
-            let (local, client, sender) = (Arc::clone(&self.local), Arc::clone(&self.client), sender.clone());
+            let local = Arc::clone(&self.local);
+            let client = Arc::clone(&self.client);
+            let sender = sender.clone();
             threads::spawn(move || {
                 let reply = client.request(peer, &PeerRequest::Standing { server: own });
                 let Ok(PeerReply::Standing(standing)) = reply else { return };

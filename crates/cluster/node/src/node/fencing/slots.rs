@@ -91,7 +91,8 @@ impl State {
 
     /// Raises each node that may run resources and does not read a device's messages.
     pub(in crate::node) fn check_slots(&self, subject: &mut Subject) {
-        let (own_name, status) = (self.name_of(self.id()), self.fencing.sbd.as_ref());
+        let own_name = self.name_of(self.id());
+        let status = self.fencing.sbd.as_ref();
         for (id, written) in self.fencing.devices.sbd_disks(&own_name) {
             let read = status.map_or(&[][..], |status| &status.devices);
             if let Some(other) = cluster_sbd::other_devices(&written, read).first() {

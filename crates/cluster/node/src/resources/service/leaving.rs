@@ -281,7 +281,8 @@ impl State {
 
     /// Whether the coordinator has yet to stop something here that an unmanaged resource needs.
     fn carries_unmanaged(&self) -> bool {
-        let (report, is_managed) = (self.executor.report(), |id: &str| self.executor.is_managed(id));
+        let report = self.executor.report();
+        let is_managed = |id: &str| self.executor.is_managed(id);
         let is_needed = |id: &String| {
             is_managed(id)
                 && is_needed_by_unmanaged(self.cib.configuration(), &report, (id, Level::Started), is_managed)

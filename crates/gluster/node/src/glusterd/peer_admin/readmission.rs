@@ -91,7 +91,10 @@ impl PeerAdmin {
         loss: DataLoss,
     ) -> Result<(), Refusal> {
         let pool = self.local.pool();
-        let Some(refounding) = pool.refounding.filter(|_| loss == DataLoss::Refused) else { return Ok(()) };
+        if loss == DataLoss::Accepted {
+            return Ok(());
+        }
+        let Some(refounding) = pool.refounding else { return Ok(()) };
         let copy = peers::fetch_log(self.client.route(address), self.local.id, &self.secret.current());
         if !copy.is_some_and(|copy| copy.has_changes_missed_by(&refounding)) {
             return Ok(());
