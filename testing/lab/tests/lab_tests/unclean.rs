@@ -349,6 +349,7 @@ fn no_tool_takes_a_mount_from_under_its_service() {
     lab.inside("a", "cibadmin --query | sed 's/\"fs/\"data/g' > /run/renamed.xml");
     for (command, objection) in [
         ("cibadmin --replace --xml-file /run/renamed.xml".to_owned(), "would become `data`"),
+        ("cibadmin --empty > /run/empty.xml; cibadmin --replace -x /run/empty.xml".to_owned(), "repeat it with --force"),
         (format!("crm configure primitive data {mount}"), "`data` would control the same thing"),
         (
             "crm configure primitive data ocf:lockstep:Filesystem params device=x directory=/srv/ fstype=tmpfs".to_owned(),

@@ -121,7 +121,7 @@ fn refuse_if_running(shell: &Shell, is_affected: impl Fn(&str) -> bool) -> Comma
         if !is_affected(id) {
             continue;
         }
-        if snapshot.instances(id).iter().any(|instance| !instance.running_on.is_empty()) {
+        if snapshot.is_running(id) {
             return Err(format!("`{id}` is running: stop it first, or use `crm --force`").into());
         }
     }

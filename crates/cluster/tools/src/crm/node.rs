@@ -79,10 +79,8 @@ fn or_local(names: &[String]) -> Result<Vec<String>, String> {
 /// A resource stops instead of moving if no other node can run it, as while the other disk of its mirror is incomplete.
 fn warn_of_outages(before: &Snapshot) -> CommandResult {
     let after = Snapshot::load()?;
-    let runs =
-        |snapshot: &Snapshot, id: &str| snapshot.instances(id).iter().any(|own| !own.running_on.is_empty());
     let ids = before.configuration().primitives().map(|primitive| primitive.id.as_str());
-    let stopped = Vec::from_iter(ids.filter(|id| runs(before, id) && !runs(&after, id)));
+    let stopped = Vec::from_iter(ids.filter(|id| before.is_running(id) && !after.is_running(id)));
     if !stopped.is_empty() {
         eprintln!("WARNING: no other node has taken over {}; `lockstep status` says why", stopped.join(", "));
     }

@@ -122,9 +122,8 @@ fn awaited_resources(before: &Snapshot, ids: &[String]) -> Vec<String> {
 
 /// The primitives of `ids` that run. A restart or a move leaves the others stopped.
 fn active_primitives(snapshot: &Snapshot, ids: &[String]) -> Vec<String> {
-    let is_active = |id: &String| snapshot.instances(id).iter().any(|own| !own.running_on.is_empty());
     let primitives = ids.iter().flat_map(|id| snapshot.configuration().primitives_of(id));
-    primitives.map(|primitive| primitive.id.clone()).filter(is_active).collect()
+    primitives.map(|primitive| primitive.id.clone()).filter(|id| snapshot.is_running(id)).collect()
 }
 
 pub fn set_maintenance(id: &str, is_on: bool) -> CommandResult {

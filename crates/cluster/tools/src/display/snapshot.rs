@@ -240,6 +240,11 @@ impl Snapshot {
         self.daemon.iter().flat_map(unconfirmed::left_running).for_each(|it| eprintln!("WARNING: {it}"));
     }
 
+    /// Whether a member runs an instance of the primitive `id`.
+    pub fn is_running(&self, id: &str) -> bool {
+        self.instances(id).iter().any(|instance| !instance.running_on.is_empty())
+    }
+
     /// The primitives of the resource `id` that may be active on an absent node.
     pub fn unconfirmed(&self, id: &str) -> Vec<Unconfirmed<'_>> {
         let primitives = self.configuration().primitives_of(id);

@@ -51,10 +51,6 @@ struct Proposal<'a> {
 }
 
 impl Proposal<'_> {
-    fn is_running(&self, id: &str) -> bool {
-        self.snapshot.instances(id).iter().any(|instance| !instance.running_on.is_empty())
-    }
-
     fn is_new(&self, primitive: &Primitive) -> bool {
         self.snapshot.configuration().primitive(&primitive.id).is_none()
     }
@@ -65,7 +61,9 @@ impl Proposal<'_> {
         let former =
             self.snapshot.configuration().dependents(id).into_iter().map(|it| it.primitive.id.as_str());
         former
-            .filter(|dependent| self.new.primitive(dependent).is_some() && self.is_running(dependent))
+            .filter(|dependent| {
+                self.new.primitive(dependent).is_some() && self.snapshot.is_running(dependent)
+            })
             .filter(|dependent| kept.iter().all(|it| it.primitive.id != *dependent))
             .collect()
     }
@@ -76,13 +74,14 @@ impl Proposal<'_> {
         if let Some(it) = self.snapshot.unconfirmed(id).first() {
             return Some(format!("{it}: wait for that node and stop it first"));
         }
-        if !self.is_running(id) {
+        if !self.snapshot.is_running(id) {
             return None;
         }
         let is_successor = |other: &&Primitive| {
             let is_copy =
                 self.is_new(other) && other.agent == removed.agent && other.parameters == removed.parameters;
-            is_copy || are_twins(removed, other) && (self.is_new(other) || self.is_running(&other.id))
+            is_copy
+                || are_twins(removed, other) && (self.is_new(other) || self.snapshot.is_running(&other.id))
         };
         if let Some(Primitive { id: successor, .. }) = self.new.primitives().find(is_successor) {
             return Some(format!("`{id}` is running, and would become `{successor}`: stop it first"));
@@ -93,7 +92,7 @@ impl Proposal<'_> {
 
     fn objection_to_keeping(&self, kept: &Primitive) -> Option<String> {
         let id = &kept.id;
-        if !self.is_running(id) {
+        if !self.snapshot.is_running(id) {
             return None;
         }
         let was_twin =
