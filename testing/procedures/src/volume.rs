@@ -66,6 +66,11 @@ pub fn may_be_refused(procedure: &str) -> bool {
     procedure == RETIRE_DISKS
 }
 
+/// Whether a command was refused because the disk has the last copy of a snapshot, which earlier procedures can bring about.
+pub fn protects_snapshot(refusal: &str) -> bool {
+    refusal.contains("has the last copy of files in these snapshots")
+}
+
 /// The one replica set with which a sequence begins.
 pub fn first_set(rng: &mut Rng) -> Vec<Brick> {
     let servers = &SERVERS[..pick(&[2, 3], rng)];

@@ -30,7 +30,7 @@ pub use geo::GeoChange;
 pub use proposal::check_volfile_names;
 pub use protocol::PROTOCOL;
 pub use quota::QuotaChange;
-pub use restore::{BrickCondition, Layout, Restoration, Survey};
+pub use restore::{BrickCondition, Layout, Restoration, Survey, keeps_files_with};
 pub use set::check_disperse_option;
 pub use snapshots::{Making, SnapshotChange, UnusedBricks};
 pub use tasks::latest_rebalance;

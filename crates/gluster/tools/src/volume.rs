@@ -92,6 +92,7 @@ fn execute_and_format(gluster: &Cli, request: &Request, words: &Messages<'_>) ->
             Request::Start { .. }
                 | Request::AddBricks { .. }
                 | Request::ReplaceBrick { .. }
+                | Request::ResetBrick { .. }
                 | Request::CommitBrick { .. }
         )
     {

@@ -90,6 +90,9 @@ impl Drill<'_> {
             request,
             &Vec::from_iter(stalled.iter().map(|it| steps::position(it))),
         );
+        if let Some(Response::Refused(refusal)) = &self.world.last_response {
+            self.is_undisturbed &= !volume::protects_snapshot(&refusal.0);
+        }
         // The lab's commands, and its look at the disks, take time too.
         self.world.run_for(if stalled.is_empty() { S } else { AFTER_STALL_NS });
         has_succeeded

@@ -62,6 +62,7 @@ pub struct World {
     pub paused_until_ns: u64,
     /// The first failed check.
     pub fault: Option<String>,
+    pub last_response: Option<Response>,
     pub events: u64,
     pub trace_hash: u64,
     /// Numbers the files and option values.
@@ -70,7 +71,6 @@ pub struct World {
     history: BTreeMap<u64, Arc<Pool>>,
     running: Vec<Running>,
     last_claim: Claim,
-    last_response: Option<Response>,
     queue: Queue<Event>,
     defect: Option<Defect>,
     log: Option<DefaultGuard>,

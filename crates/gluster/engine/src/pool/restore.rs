@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::Pool;
 use crate::store;
-pub use layout::{BrickCondition, Layout, Survey};
+pub use layout::{BrickCondition, Layout, Survey, keeps_files_with};
 
 /// How much of a volume's name goes into that of an undo point, which must fit into a directory entry.
 const VOLUME_NAME_BYTES_MAX: usize = 200;

@@ -197,6 +197,9 @@ impl PeerRequests {
             PeerRequest::Fragments { volume, path, gfids } => {
                 replicas::local_fragments(&self.local, &volume, &path, &gfids)
             }
+            PeerRequest::ProbeDisk { volume, path } => {
+                replicas::probe_local_disk(&self.local, &volume, &path)
+            }
             PeerRequest::ListNames { volume, path, from } => {
                 replicas::local_names(&self.local, &volume, &path, from)
             }

@@ -289,6 +289,11 @@ pub enum PeerRequest {
         path: String,
         gfids: Vec<Uuid>,
     },
+    /// Reads some files of a brick past the kernel's cache. Needs protocol 1.
+    ProbeDisk {
+        volume: String,
+        path: String,
+    },
     /// Lists the next names on a brick's disk. Needs protocol 1.
     ListNames {
         volume: String,

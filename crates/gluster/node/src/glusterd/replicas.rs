@@ -2,6 +2,7 @@
 
 mod comparison;
 mod directories;
+mod disk_probe;
 mod fragments;
 mod inspection;
 mod inspector;
@@ -19,6 +20,7 @@ use threads::Instant;
 
 use super::healing::Healing;
 use super::local_server::LocalServer;
+use super::peers::{PeerReply, PeerRequest};
 use super::servers::Servers;
 pub use directories::{Inheritance, Return};
 pub use fragments::Fragment;
@@ -29,7 +31,7 @@ pub use inspection::{
 pub use inspector::Inspector;
 pub use inventory::local_inventory;
 pub use names::{Finding, NamePage, Position, RelativePath};
-pub use reading::{local_dirty_inodes, local_findings, local_fragments, local_names};
+pub use reading::{local_dirty_inodes, local_findings, local_fragments, local_names, probe_local_disk};
 pub use safety::Replica;
 use safety::{Hazard, Presence, check_filling, check_growth, check_removal};
 pub use vacancies::{check_has_current_source, check_not_outvoted};
@@ -112,6 +114,26 @@ impl ReplicaSafety {
         }
     }
 
+    /// Inspects a set, and tests the disks of the bricks that stay. Servers of protocol 0 cannot do the latter.
+    fn inspect_and_probe<'a>(
+        &self,
+        volume: &Volume,
+        set: &'a [Brick],
+        leaving: &[&Brick],
+    ) -> Vec<Replica<'a>> {
+        let mut replicas = self.inspector.inspect(volume, set);
+        if self.local.pool().protocol() == 0 {
+            return replicas;
+        }
+        for Replica { brick, presence, .. } in replicas.iter_mut().filter(|one| !leaving.contains(&one.brick))
+        {
+            let Presence::Inspected(found) = presence else { continue };
+            let request = PeerRequest::ProbeDisk { volume: volume.name.clone(), path: brick.path.clone() };
+            found.is_unreadable = !matches!(self.servers.request(brick.server, request), Ok(PeerReply::Done));
+        }
+        replicas
+    }
+
     fn check_copies_within(
         &self,
         timeout: Duration,
@@ -126,7 +148,7 @@ impl ReplicaSafety {
                 let held = if volume.is_dispersed() { "a needed fragment" } else { "the only current copy" };
                 let what = format!("{} may hold {held} of some files", names.join(" and "));
                 self.await_heal(volume, timeout, || {
-                    let set = self.inspector.inspect(volume, set);
+                    let set = self.inspect_and_probe(volume, set, leaving);
                     match volume.geometry.data_bricks() {
                         Some(needed) => self.check_fragments(volume, &set, leaving, needed, true),
                         None => check_removal(&set, leaving, is_started),

@@ -183,6 +183,7 @@ impl<'a, S: Subject> Drill<'a, S> {
         if !answer.has_succeeded {
             self.failed_step_count += 1;
             writeln!(self.transcript, "    failed: {}", answer.output.trim().replace('\n', " | "))?;
+            self.is_undisturbed &= !procedures::volume::protects_snapshot(&answer.output);
             let is_excused = step.may_be_refused || !self.is_undisturbed;
             ensure!(is_excused, "a step of the manual has failed, without a mistake or a fault");
         }

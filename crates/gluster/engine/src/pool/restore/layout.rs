@@ -83,6 +83,11 @@ fn suffice(volume: &Volume, positions: impl Iterator<Item = usize>) -> bool {
     positions.filter(|at| !volume.is_arbiter(*at)).count() >= volume.geometry.data_bricks().unwrap_or(1)
 }
 
+/// Whether the set of the brick at `position` has all its files on those bricks whose positions `stay`.
+pub fn keeps_files_with(volume: &Volume, position: usize, stay: impl Fn(usize) -> bool) -> bool {
+    sets(volume).filter(|set| set.contains(&position)).all(|set| suffice(volume, set.filter(|at| stay(*at))))
+}
+
 impl Survey<'_> {
     /// Keeps the volume's servers and shape if the snapshot's files are there, and takes the snapshot's otherwise.
     ///

@@ -11,6 +11,7 @@ use crate::glusterd::peers::PeerRequest;
 use crate::glusterd::proposer::Checks;
 use crate::glusterd::replicas::{DataLoss, Invocation, Return};
 use crate::glusterd::servers::Phase;
+use crate::glusterd::snapshots::SnapshotsOnDisk;
 use crate::glusterd::{brick_directories, resolve};
 
 /// Finds a brick in a volume, which must be started.
@@ -23,6 +24,10 @@ fn brick<'a>(pool: &'a Pool, name: &str, spec: &BrickSpec) -> Result<&'a Brick, 
     found.ok_or_else(|| Refusal(format!("brick: {spec} does not exist in volume: {name}")))
 }
 
+fn join(first: Option<String>, second: Option<String>) -> Option<String> {
+    first.into_iter().chain(second).reduce(|first, second| format!("{first}\n{second}"))
+}
+
 impl BrickChanges {
     pub fn replace(
         &self,
@@ -32,13 +37,14 @@ impl BrickChanges {
         new: BrickSpec,
         invocation: Invocation,
     ) -> Result<Option<String>, Refusal> {
-        brick(pool, &name, old)?;
+        let leaving = brick(pool, &name, old)?;
         if *old == new {
             return Refusal::new(format!(
                 "Brick: {new} not available. Brick may be containing or be contained by an existing brick."
             ));
         }
-        self.swap_brick(pool, name, old, new, true, invocation)
+        let snapshots = SnapshotsOnDisk::of(&self.servers, pool, pool.volume(&name)?, leaving);
+        Ok(join(self.swap_brick(pool, name, old, new, true, invocation)?, snapshots.warning(leaving)))
     }
 
     /// Returns a remark if the new brick is not running.
@@ -156,7 +162,7 @@ impl BrickChanges {
     }
 
     /// `reset-brick … start`: stops the brick's process so that its disk can be replaced. Returns a warning if its files
-    /// could not be counted.
+    /// could not be counted, or if the disk has snapshots.
     pub fn start_reset(
         &self,
         pool: &Pool,
@@ -164,8 +170,14 @@ impl BrickChanges {
         spec: &BrickSpec,
         invocation: Invocation,
     ) -> Result<Option<String>, Refusal> {
+        let volume = pool.volume(name)?;
+        let leaving = brick(pool, name, spec)?;
+        let snapshots = SnapshotsOnDisk::of(&self.servers, pool, volume, leaving);
+        if invocation.loss == DataLoss::Refused {
+            snapshots.check_dispensable(leaving)?;
+        }
         self.stop_for_reset(pool, name, spec, invocation)?;
-        Ok(self.safety.take_inventory(pool.volume(name)?, brick(pool, name, spec)?, invocation))
+        Ok(join(self.safety.take_inventory(volume, leaving, invocation), snapshots.warning(leaving)))
     }
 
     fn stop_for_reset(

@@ -79,6 +79,9 @@ pub struct Inspection {
     /// `None` if the brick has the volume's files, has been served, or is on a disk that is not mounted.
     #[serde(default)]
     pub vacancy: Option<Vacancy>,
+    /// The disk has failed a test. The asking server adds this.
+    #[serde(skip)]
+    pub is_unreadable: bool,
     /// `None` from a server of protocol 0.
     #[serde(default)]
     pub contents: Option<Contents>,

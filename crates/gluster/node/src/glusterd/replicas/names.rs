@@ -127,6 +127,12 @@ impl Directory {
     }
 }
 
+/// Calls `act` with a path to the name `path` of the brick, on which no symbolic link precedes that name.
+pub(super) fn at_name<T>(root: &Path, path: &[u8], act: impl FnOnce(&Path) -> T) -> io::Result<T> {
+    let (directory, name) = split(path);
+    Ok(act(&Directory::open(root, directory)?.path_of(name)))
+}
+
 fn is_replicated(directory: &[u8], name: &[u8]) -> bool {
     let is_internal = || {
         [INTERNAL_DIR.as_bytes(), b"lost+found"].contains(&name)

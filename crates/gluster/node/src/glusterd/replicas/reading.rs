@@ -6,6 +6,7 @@ use std::path::Path;
 use gluster_api::{Refusal, Volume};
 use uuid::Uuid;
 
+use super::disk_probe;
 use super::fragments::{Fragment, PAGE_MAX, dirty_page};
 use super::inspection::{EXAMPLES_MAX, shown_path};
 use super::names::{self, Position, RelativePath};
@@ -38,6 +39,10 @@ pub fn local_fragments(local: &LocalServer, name: &str, path: &str, gfids: &[Uui
             paths: gfids.iter().take(EXAMPLES_MAX).map(|gfid| shown_path(root, gfid.as_bytes())).collect(),
         })
     })
+}
+
+pub fn probe_local_disk(local: &LocalServer, name: &str, path: &str) -> PeerReply {
+    read_local(local, name, path, |root| disk_probe::probe(root).map(|()| PeerReply::Done))
 }
 
 pub fn local_names(local: &LocalServer, name: &str, path: &str, from: Position) -> PeerReply {

@@ -64,6 +64,7 @@ impl Replica<'_> {
         match self.inspection() {
             None => Some("cannot be reached"),
             Some(found) if !found.is_marked => Some("has no volume id: its disk is missing or new"),
+            Some(found) if found.is_unreadable => Some("cannot read its disk"),
             Some(found) if !found.is_running && !is_admitted(found) => {
                 Some("is not on the disk that it last served from")
             }

@@ -1,24 +1,22 @@
 //! Executes the `snapshot` commands.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gluster_api::rebalance::{TaskStatus, aggregate};
 use gluster_api::snapshot::{
     ACTIVATE_ON_CREATE, NAME_BYTES_MAX, Snapshot, SnapshotBrickStatus, SnapshotCommand, is_enabled,
 };
-use gluster_api::{Brick, Refusal, Response, Volume, VolumeState, outcome};
+use gluster_api::{Refusal, Response, Volume, VolumeState, outcome};
 use gluster_conf::findings::Component;
 use gluster_engine::pool::{BrickCondition, Change, Layout, Pool, SnapshotChange};
 use gluster_engine::store;
-use uuid::Uuid;
 
 use super::copying::{Copying, Order};
-use super::participant::{Participant, SnapshotReply, SnapshotRequest};
+use super::participant::Participant;
 use super::{restoring, surveying};
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peer_monitor::PeerMonitor;
-use crate::glusterd::peers::{PeerReply, PeerRequest};
 use crate::glusterd::proposer::Proposer;
 use crate::glusterd::queries::Queries;
 use crate::glusterd::servers::Servers;
@@ -137,29 +135,7 @@ impl SnapshotAdmin {
     /// All bricks in order, once their servers have acted on the snapshot's latest change.
     pub(super) fn status(&self, name: &str) -> Result<Vec<SnapshotBrickStatus>, Refusal> {
         let pool = self.local.pool();
-        let volume = &pool.snapshot(name)?.volume;
-        let servers: BTreeSet<Uuid> =
-            volume.bricks.iter().map(|brick| brick.server).filter(|id| pool.peer(*id).is_some()).collect();
-        let request = SnapshotRequest::Status { name: name.to_owned(), version: volume.version };
-        let replies =
-            self.servers.request_all(servers.into_iter(), |_| PeerRequest::Snapshot(request.clone()));
-        let mut reported = Vec::new();
-        for (_, reply) in replies {
-            if let Ok(PeerReply::Snapshot(SnapshotReply::Status(bricks))) = reply {
-                reported.extend(bricks);
-            }
-        }
-        let describe = |brick: &Brick| {
-            let name = brick.to_string();
-            let silence = if pool.peer(brick.server).is_some() {
-                BrickCondition::Unknown
-            } else {
-                BrickCondition::Detached
-            };
-            let found = reported.iter().find(|status| status.brick == name).cloned();
-            found.unwrap_or(SnapshotBrickStatus { brick: name, fault: silence.fault(), ..Default::default() })
-        };
-        Ok(volume.bricks.iter().map(describe).collect())
+        Ok(surveying::glance(&self.servers, &pool, pool.snapshot(name)?))
     }
 
     /// Returns a remark on the bricks that the snapshot is served without, because their servers do not answer.

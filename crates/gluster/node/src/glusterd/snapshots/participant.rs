@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::examination::{self, Finding};
 use super::serving::SnapshotServing;
-use super::{copies, lvm, reflinks};
+use super::{copies, disk_sharing, lvm, reflinks};
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::processes::Processes;
 use crate::glusterd::watchers::Watchers;
@@ -61,6 +61,8 @@ pub enum SnapshotRequest {
     Examine { id: Uuid, from: Cursor },
     /// Asks for the path of an empty brick beside each of this server's bricks of a volume. Needs protocol 1.
     FindPlaces { source: Uuid, version: u32, id: Uuid },
+    /// Asks which bricks of a volume's snapshots share a disk with its brick `path`. Needs protocol 1.
+    FindBeside { volume: String, path: String },
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -100,6 +102,8 @@ pub enum SnapshotReply {
     },
     /// In the order of this server's bricks.
     Places(Vec<Option<String>>),
+    /// The name of each snapshot, with the positions of those bricks.
+    Beside(Vec<(String, Vec<usize>)>),
 }
 
 /// A volume or an activated snapshot that is copied.
@@ -213,6 +217,9 @@ impl Participant {
                 let snapshot =
                     self.await_pool(|pool| pool.snapshots.iter().find(|it| it.id == id).cloned())?;
                 return Ok(self.examine(&snapshot, from));
+            }
+            SnapshotRequest::FindBeside { volume, path } => {
+                return Ok(SnapshotReply::Beside(disk_sharing::find_local(&self.local, &volume, &path)));
             }
             SnapshotRequest::FindPlaces { source, version, id } => {
                 let volume = self.await_pool(|pool| {

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gluster_api::Volume;
-use gluster_api::snapshot::Snapshot;
+use gluster_api::snapshot::{Snapshot, SnapshotBrickStatus};
+use gluster_api::{Brick, Volume};
 use gluster_engine::pool::{BrickCondition, Layout, NewBrick, Pool, Survey};
 use uuid::Uuid;
 
@@ -37,6 +37,32 @@ pub fn survey<'a>(servers: &Servers, pool: &Pool, snapshot: &'a Snapshot, volume
     }
     let conditions = examine(servers, pool, snapshot);
     Reports { survey: Survey { snapshot, volume, conditions, places }, silent_hosts }
+}
+
+/// Has each server look at a sample of its bricks' files. Returns a status for each brick, in order.
+pub fn glance(servers: &Servers, pool: &Pool, snapshot: &Snapshot) -> Vec<SnapshotBrickStatus> {
+    let volume = &snapshot.volume;
+    let asked: BTreeSet<Uuid> =
+        volume.bricks.iter().map(|brick| brick.server).filter(|id| pool.peer(*id).is_some()).collect();
+    let request = SnapshotRequest::Status { name: snapshot.name.clone(), version: volume.version };
+    let replies = servers.request_all(asked.into_iter(), |_| PeerRequest::Snapshot(request.clone()));
+    let mut reported = Vec::new();
+    for (_, reply) in replies {
+        if let Ok(PeerReply::Snapshot(SnapshotReply::Status(bricks))) = reply {
+            reported.extend(bricks);
+        }
+    }
+    let describe = |brick: &Brick| {
+        let name = brick.to_string();
+        let silence = if pool.peer(brick.server).is_some() {
+            BrickCondition::Unknown
+        } else {
+            BrickCondition::Detached
+        };
+        let found = reported.iter().find(|status| status.brick == name).cloned();
+        found.unwrap_or(SnapshotBrickStatus { brick: name, fault: silence.fault(), ..Default::default() })
+    };
+    volume.bricks.iter().map(describe).collect()
 }
 
 /// Has each server look at every file of its bricks, in as many requests as that takes.
