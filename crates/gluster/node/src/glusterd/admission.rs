@@ -33,7 +33,7 @@ pub enum Purpose {
     Replica,
     /// A brick that returns, and that no other brick can overwrite.
     OnlyCopy,
-    /// The same in `reset-brick … commit`, which warns if the directory is outdated.
+    /// The same in `reset-brick … commit`, which takes an outdated directory with `--accept-data-loss`.
     LastResort,
 }
 
@@ -63,7 +63,7 @@ pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Resu
         (Purpose::OnlyCopy, Origin::Superseded) if !contents.has_entries => return Ok(()),
         (Purpose::OnlyCopy, Origin::Superseded) => format!(
             "is not the directory that last served as this brick, so it may lack files. Mount the right disk. If that \
-             is lost, {OTHER_BRICKS} 'reset-brick … commit force' for this one"
+             is lost, {OTHER_BRICKS} 'reset-brick … commit force' with --accept-data-loss for this one"
         ),
         (_, Origin::UncountedCopy) => format!(
             "is a copy whose original 'reset-brick … start' has not counted, so nothing shows that it is whole. Compare it with the \

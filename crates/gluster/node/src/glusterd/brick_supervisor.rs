@@ -71,6 +71,10 @@ impl BrickSupervisor {
         if self.processes.brick(&volume.name, brick).is_some() {
             return Ok(());
         }
+        let record = ServiceRecord::new(&self.local, volume.id, brick);
+        if record.is_being_reset() {
+            return Err(io::Error::other("it waits for 'reset-brick … commit'"));
+        }
         expected_mounts::require_disk(&*self.local.host, &brick.host, &brick.path)
             .map_err(io::Error::other)?;
         brick_path::require_mark(&brick.path, volume.id, false).map_err(io::Error::other)?;
@@ -78,7 +82,6 @@ impl BrickSupervisor {
         // The record must outlast an attempt without the directory.
         std::fs::metadata(&brick.path)
             .map_err(|why| io::Error::new(why.kind(), format!("{}: {why}", brick.path)))?;
-        let record = ServiceRecord::new(&self.local, volume.id, brick);
         record.flush_foreign_files()?;
         record.forget_predecessor()?;
         record.disown_copies();
@@ -113,8 +116,9 @@ impl BrickSupervisor {
             }
             (true, None) => Refusal::new(format!("{brick} is not running")),
             (false, Some(_)) => Ok(()),
-            (false, None) => self
-                .start(volume, brick, Implementation::Lockstep, None)
+            (false, None) => ServiceRecord::new(&self.local, volume.id, brick)
+                .allow_start()
+                .and_then(|()| self.start(volume, brick, Implementation::Lockstep, None))
                 .map_err(|error| Refusal(format!("{brick}: {error}"))),
         }
     }

@@ -59,7 +59,8 @@ fn a_replaced_disk_returns_only_as_the_last_copy() {
     kill_brick(&lab, "a", "1");
     kill_brick(&lab, "a", "2");
     lab.inside("a", "cd /bricks && mv 1 newer && rm -r 2 && mv old 2");
-    let output = gluster(&lab, "a", &format!("{COMMIT_RESET} 2>&1"));
+    refuses(&lab, COMMIT_RESET, "repeat the command with --accept-data-loss");
+    let output = gluster(&lab, "a", &format!("--accept-data-loss {COMMIT_RESET} 2>&1"));
     assert!(output.contains("another directory has served as a:/bricks/2"), "{output}");
     lab.inside("a", "mv /bricks/newer /bricks/1");
     refuses(
@@ -148,7 +149,8 @@ fn a_copy_without_replicas_starts_only_as_the_message_says() {
     lab.inside("a", "cd /bricks && mv 2 lost && mv original 2");
     refuses(&lab, "volume start v", "so it may lack files");
     lab.expect_status("a", "gluster volume start v force", 1);
-    assert!(gluster(&lab, "a", &format!("{COMMIT_RESET} 2>&1")).contains("another directory has served"));
+    refuses(&lab, COMMIT_RESET, "repeat the command with --accept-data-loss");
+    gluster(&lab, "a", &format!("--accept-data-loss {COMMIT_RESET}"));
 }
 
 #[test]

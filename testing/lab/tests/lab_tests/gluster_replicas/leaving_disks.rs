@@ -2,7 +2,10 @@
 
 use testing_lab::{TestLab, can_run};
 
-use super::{COMMIT_RESET, GLUSTER, START_RESET, await_healed, gluster, refuses, servers, write_files};
+use super::{
+    COMMIT_RESET, GLUSTER, START_GLUSTERD, START_RESET, STOP_GLUSTERD, await_healed, gluster, kill_brick,
+    refuses, servers, write_files,
+};
 
 /// Starts the replicated volume `v` on /disk/1 and /bricks/2, which are on two disks with XFS.
 fn pair_on_two_disks(test: &str) -> TestLab {
@@ -47,4 +50,21 @@ fn the_last_copy_of_a_snapshot_stays() {
     let reset_first = "volume reset-brick v a:/disk/1 start";
     refuses(&lab, reset_first, "has the last copy of files in these snapshots: monday");
     lab.inside("a", &format!("{GLUSTER} snapshot delete monday && {GLUSTER} {reset_first}"));
+}
+
+#[test]
+fn a_brick_in_a_reset_does_not_start_when_its_disk_is_mounted() {
+    if !can_run("a_brick_in_a_reset_does_not_start_when_its_disk_is_mounted") {
+        return;
+    }
+    let lab = pair_on_two_disks("mounted-late");
+    kill_brick(&lab, "a", "2");
+    lab.inside("a", &format!("{STOP_GLUSTERD}; umount /bricks && {START_GLUSTERD}"));
+    gluster(&lab, "a", START_RESET);
+    lab.inside(
+        "a",
+        "mount /dev/xvdb /bricks && sleep 5 && gluster volume status v | grep 'a:/bricks/2 .* N '",
+    );
+    gluster(&lab, "a", COMMIT_RESET);
+    await_healed(&lab, "a", 2);
 }

@@ -24,9 +24,6 @@ use crate::place::Place;
 
 const STAMP_BYTES_MAX: u64 = 16 << 10;
 
-/// The contents of the reset mark for [`ServiceRecord::has_original`].
-const ORIGINAL_SEEN: &[u8] = b"original\n";
-
 #[derive(Deserialize, Serialize)]
 pub(super) struct Stamp {
     volume_id: Uuid,
@@ -138,12 +135,21 @@ impl<'a> ServiceRecord<'a> {
     /// Records that a brick is stopped while its files may be copied to a new disk. If it ran again by itself, it could be
     /// from an incomplete copy, or the copy would lack what clients then write.
     pub fn begin_reset(&self) -> io::Result<()> {
-        if self.is_being_reset() { Ok(()) } else { self.write_reset_mark(b"") }
+        self.create_mark(&self.reset_mark())
     }
 
-    fn write_reset_mark(&self, contents: &[u8]) -> io::Result<()> {
+    /// Lets the brick start again. What the reset has recorded stays until it does.
+    pub fn allow_start(&self) -> io::Result<()> {
+        self.remove(&self.reset_mark())
+    }
+
+    fn original_mark(&self) -> PathBuf {
+        self.file().with_extension("original")
+    }
+
+    fn create_mark(&self, mark: &Path) -> io::Result<()> {
         fs::create_dir_all(&self.store)?;
-        write_atomically(&self.reset_mark(), contents, 0o600)
+        write_atomically(mark, b"", 0o600)
     }
 
     /// Must follow the stop for a reset. If the brick's directory is there, it becomes the original that may be copied.
@@ -157,12 +163,12 @@ impl<'a> ServiceRecord<'a> {
             return Ok(());
         }
         self.log_failure(self.stamp());
-        self.write_reset_mark(ORIGINAL_SEEN)
+        self.create_mark(&self.original_mark())
     }
 
     /// Whether the present reset has seen the brick's directory, so that a copy can be compared with its inventory.
     pub fn has_original(&self) -> bool {
-        fs::read(self.reset_mark()).is_ok_and(|contents| contents == ORIGINAL_SEEN)
+        self.original_mark().exists()
     }
 
     pub fn is_being_reset(&self) -> bool {
@@ -170,8 +176,9 @@ impl<'a> ServiceRecord<'a> {
     }
 
     pub fn end_reset(&self) -> io::Result<()> {
+        self.remove(&self.original_mark())?;
         self.remove(&self.inventory_file())?;
-        self.remove(&self.reset_mark())
+        self.allow_start()
     }
 
     fn inventory_file(&self) -> PathBuf {

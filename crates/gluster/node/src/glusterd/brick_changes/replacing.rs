@@ -111,6 +111,12 @@ impl BrickChanges {
         loss: DataLoss,
     ) -> Result<Option<String>, Refusal> {
         let (volume, only_copy) = (pool.volume(name)?, brick(pool, name, &spec)?);
+        if is_reinstated && loss == DataLoss::Refused {
+            return Refusal::new(format!(
+                "Another directory has served as {only_copy} since this one did, and the volume would lack what was written to \
+                 that one. Nothing was changed. Mount the right disk. If that is lost, repeat the command with --accept-data-loss"
+            ));
+        }
         // GlusterFS's procedure for a new disk has `force`. It names the brick, and leaves the former disk as it is.
         let loss = if force { DataLoss::Accepted } else { loss };
         let warning = self.safety.check_has_files(volume, only_copy, loss)?;

@@ -86,16 +86,11 @@ impl BrickStarter {
         self.standings = standings;
     }
 
-    /// Why a brick must not start with the others. `is_asked_for` holds after `volume start` and `reset-brick … commit`.
-    fn reason_to_stay_stopped(
-        &self,
-        volume: &Volume,
-        brick: &Brick,
-        is_asked_for: bool,
-    ) -> Option<&'static str> {
+    /// Why a brick must not start with the others.
+    fn reason_to_stay_stopped(&self, volume: &Volume, brick: &Brick) -> Option<&'static str> {
         if self.standings.iter().any(|standing| standing.has_removed(volume, brick)) {
             Some("it has left its volume while this server was away")
-        } else if !is_asked_for && ServiceRecord::new(&self.local, volume.id, brick).is_being_reset() {
+        } else if ServiceRecord::new(&self.local, volume.id, brick).is_being_reset() {
             Some("it waits for 'reset-brick … commit'")
         } else {
             None
@@ -128,7 +123,12 @@ impl BrickStarter {
         };
         bricks.retain(|brick| {
             let is_asked_for = old.is_some() && changes.iter().any(|change| asks_for(change, brick));
-            let reason = self.reason_to_stay_stopped(volume, brick, is_asked_for);
+            if is_asked_for
+                && let Err(error) = ServiceRecord::new(&self.local, volume.id, brick).allow_start()
+            {
+                tracing::error!("brick {brick} cannot be started: {error}");
+            }
+            let reason = self.reason_to_stay_stopped(volume, brick);
             reason.inspect(|reason| tracing::info!("brick {brick} stays stopped: {reason}")).is_none()
         });
         bricks.retain(|brick| {
@@ -204,6 +204,7 @@ impl BrickStarter {
                     && volume.bricks.contains(brick)
                     && brick_path::is_marked(&brick.path, *id)
                     && self.processes.brick(&volume.name, brick).is_none()
+                    && self.reason_to_stay_stopped(volume, brick).is_none()
             };
             let Some(volume) = pool.volumes.iter().find(is_wanted) else { return false };
             self.marker.mark_if_empty(volume, brick).map(|()| self.start_or_log(volume, brick)).is_err()
