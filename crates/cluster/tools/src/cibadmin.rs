@@ -11,7 +11,6 @@ use std::process::ExitCode;
 use clap::{ArgAction, ArgGroup, Parser};
 use cluster_cib::Element;
 
-use crate::display::Snapshot;
 use crate::manager;
 use crate::tool::{self, Failure, Output, OutputOptions, exit};
 use edit::Target;
@@ -143,17 +142,6 @@ pub fn cibadmin(args: Vec<OsString>) -> ExitCode {
     tool::run("cibadmin", &args, &OutputOptions::default(), |output| line.execute(output))
 }
 
-/// Whether `cib` has no resources, while the cluster runs some. A failed export leaves such a file.
-fn erases_running_resources(cib: &Element) -> Result<bool, Failure> {
-    let mut elements = cib.all("configuration").flat_map(Element::descendants);
-    if manager::file().is_some() || elements.any(|element| element.name == "primitive") {
-        return Ok(false);
-    }
-    let snapshot = Snapshot::load()?;
-    let mut services = snapshot.configuration().primitives().filter(|own| !own.is_fence_device());
-    Ok(services.any(|own| snapshot.is_running(&own.id)))
-}
-
 impl CommandLine {
     fn execute(&self, output: &mut Output) -> Result<(), Failure> {
         if self.user.is_some() || self.show_access.is_some() {
@@ -231,7 +219,7 @@ impl CommandLine {
             // Release 0.1.0 loaded a file whatever its version, which is how its backups are restored.
             let accepts_older = self.xml_file.is_some() && manager::file().is_none();
             edit::replace(cib, target, needed()?, accepts_older)?;
-            if !self.force && erases_running_resources(cib)? {
+            if !self.force && manager::file().is_none() && manager::erases_running_resources(cib)? {
                 return Err(Failure::dangerous());
             }
         } else if self.patch {

@@ -107,6 +107,10 @@ impl CommandLine {
             let configuration = shadow
                 .child("configuration")
                 .ok_or_else(|| Failure::new(exit::CONFIG, "the shadow has no <configuration>"))?;
+            if manager::erases_running_resources(&shadow)? {
+                let why = "the shadow has no resources, and the cluster runs some: stop them first";
+                return Err(Failure::new(exit::UNSAFE, why));
+            }
             let removed = manager::transact_live(|cib| {
                 let removed = Vec::from_iter(&primitive_ids(cib) - &primitive_ids(&shadow)).join(", ");
                 *cib.child_mut("configuration") = configuration.clone();

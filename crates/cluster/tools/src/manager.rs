@@ -12,10 +12,10 @@ use cluster_manager_api::{Adjustment, Reply, Request, Status};
 use jiff::ZonedDateTime;
 
 use crate::daemon::{RequestError, connect};
-use crate::display::Source;
+use crate::display::{Snapshot, Source};
 use cib_file::CibFile;
 pub use cib_file::{file, shadow_file, use_file};
-pub use safeguard::{check_safety, overrule_safeguard};
+pub use safeguard::{check_safety, erases_running_resources, overrule_safeguard};
 pub use status_change::attribute_request;
 
 /// How long a change is repeated while other changes overtake it, or the cluster is forming.
@@ -180,6 +180,12 @@ fn with_retries<T>(mut attempt: impl FnMut() -> Result<T, RequestError>) -> Resu
     }
 }
 
+fn snapshot_of(status: Status) -> Result<Snapshot, RequestError> {
+    Source::from_daemon(status)
+        .read(&ZonedDateTime::now())
+        .map_err(|why| RequestError::Refused(why.to_string()))
+}
+
 /// Sends the daemon the requests that turn `current` into `changed`. Returns the warnings.
 fn submit(
     status: Status,
@@ -189,8 +195,7 @@ fn submit(
 ) -> Result<Vec<String>, RequestError> {
     let requests = status_change::requests(current, &changed)?;
     if stored(current) != stored(&changed) {
-        let snapshot = Source::from_daemon(status).read(&ZonedDateTime::now());
-        check_safety(&snapshot.map_err(|why| RequestError::Refused(why.to_string()))?, &changed)?;
+        check_safety(&snapshot_of(status)?, &changed)?;
     }
     let warnings = check(current, &mut changed, shown)?;
     let (before, after) = (stored(current).to_string(), stored(&changed).to_string());

@@ -340,6 +340,28 @@ fn disk_a_node_that_has_left_cleanly_is_not_fenced_by_a_message() {
 }
 
 #[test]
+fn disk_a_message_from_before_the_start_resets_a_node_that_runs_resources() {
+    if !can_run("disk_a_message_from_before_the_start_resets_a_node_that_runs_resources") {
+        return;
+    }
+    let lab = prepare("sbd-late-start", 2, "SBD_DEVICE=/dev/sbd");
+    let _disks = ["/dev/sbd", "/dev/spare"].map(|path| SharedDisk::attach(&lab, &["a", "b"], path));
+    lab.inside("a", &format!("{SBD} -d /dev/spare -1 4 -2 0 -4 9 create && sbd -d /dev/spare allocate b"));
+    ["a", "b"].into_iter().for_each(|server| start(&lab, server));
+    configure(&lab, "primitive pill stonith:external/sbd");
+    lab.wait_until(TIMEOUT, "b", RUNS);
+    lab.inside("a", "crm -w configure property maintenance-mode=true");
+    lab.inside("b", "kill $(cat /run/sbd.pid /run/cluster.pid)");
+    await_stop(&lab, "b");
+    lab.inside("a", "sbd -d /dev/spare message b reset");
+    lab.inside(
+        "b",
+        &format!("sed -i 's|=/dev/sbd|=/dev/spare|' /etc/default/sbd; (sleep 1; {WATCH}) > /dev/null 2>&1 &"),
+    );
+    lab.wait_until(TIMEOUT, "b", WAS_RESET);
+}
+
+#[test]
 fn disk_a_device_that_names_another_disk_or_slot_fences_no_node() {
     if !can_run("disk_a_device_that_names_another_disk_or_slot_fences_no_node") {
         return;

@@ -350,6 +350,8 @@ fn no_tool_takes_a_mount_from_under_its_service() {
     for (command, objection) in [
         ("cibadmin --replace --xml-file /run/renamed.xml".to_owned(), "would become `data`"),
         ("cibadmin --empty > /run/empty.xml; cibadmin --replace -x /run/empty.xml".to_owned(), "repeat it with --force"),
+        ("crm_shadow -b -e none && crm_shadow -C none -f".to_owned(), "the shadow has no resources"),
+        ("crm configure show | head -n 1 | sed 's/$/ \\\\/' | crm configure load replace -".to_owned(), "may be cut off"),
         (format!("crm configure primitive data {mount}"), "`data` would control the same thing"),
         (
             "crm configure primitive data ocf:lockstep:Filesystem params device=x directory=/srv/ fstype=tmpfs".to_owned(),

@@ -1,6 +1,6 @@
 //! Tells the other nodes, through the disks, that this node runs resources although it reads no more messages.
 //!
-//! The members that saw it leave know that too, but only until they restart. Any sbd clears its mailboxes when it starts.
+//! The members that saw it leave know that too, but only until they restart. Any sbd clears that mark when it starts.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -12,7 +12,7 @@ use crate::format::{LEFT_RUNNING, Message};
 use crate::settings::Settings;
 
 /// A file that cannot be read counts as naming some.
-fn are_resources_left_running() -> bool {
+pub(super) fn are_resources_left_running() -> bool {
     match std::fs::read(cluster_conf::left_running_file()) {
         Ok(bytes) => {
             !serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(&bytes).is_ok_and(|all| all.is_empty())

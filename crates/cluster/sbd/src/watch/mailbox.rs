@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use os::clock::boottime;
 
-use super::Watcher;
+use super::{Watcher, farewell};
 use crate::disk::{Activity, Disk, DiskError, Slot};
 use crate::format::{Header, Message, seconds};
 use crate::machine::Reset;
@@ -75,11 +75,18 @@ impl<'a> Reader<'a> {
             return disk.allocate(header, &settings.node, drop);
         }
         let slot = disk.allocate(header, &settings.node, drop)?;
+        // A fencing is complete if the node has booted since, but not while this boot's resources still run.
+        if slot.mailbox.message.is_some_and(Message::is_fatal) && farewell::are_resources_left_running() {
+            return Ok(slot);
+        }
         if settings.needs_clean_start && !matches!(slot.mailbox.message, Some(Message::Clear | Message::Exit))
         {
             return Err(DiskError::Fenced(slot.mailbox.sender));
         }
-        disk.post(&slot, Message::Clear, "")?;
+        // A needless write could erase a message that has just arrived.
+        if slot.mailbox.message != Some(Message::Clear) {
+            disk.post(&slot, Message::Clear, "")?;
+        }
         Ok(slot)
     }
 

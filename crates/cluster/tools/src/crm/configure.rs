@@ -33,7 +33,15 @@ pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
         }
         Configure::Edit(selection) => return edit(shell, &selection.words),
         Configure::Load { method, file } => {
-            let statements = parse(file, &read_file(file)?)?;
+            let bytes = read_file(file)?;
+            if *method != Method::Update && !shell.options().force && bytes.trim_ascii_end().ends_with(b"\\")
+            {
+                return Err(format!(
+                    "{file} ends with a backslash, so it may be cut off; complete or remove its last line"
+                )
+                .into());
+            }
+            let statements = parse(file, &bytes)?;
             if statements.is_empty() {
                 if *method != Method::Update && !shell.options().force {
                     return Err(format!(

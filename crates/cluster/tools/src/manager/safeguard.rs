@@ -142,3 +142,17 @@ pub fn check_safety(snapshot: &Snapshot, after: &Element) -> Result<(), RequestE
     });
     objection.map_or(Ok(()), |why| Err(RequestError::Unsafe(why)))
 }
+
+/// Whether `cib` has no resources, while the cluster runs some. A failed export leaves such a file.
+///
+/// # Errors
+/// If the cluster's state cannot be read.
+pub fn erases_running_resources(cib: &Element) -> Result<bool, RequestError> {
+    let mut elements = cib.all("configuration").flat_map(Element::descendants);
+    if elements.any(|element| element.name == "primitive") {
+        return Ok(false);
+    }
+    let snapshot = super::snapshot_of(super::status()?)?;
+    let mut services = snapshot.configuration().primitives().filter(|own| !own.is_fence_device());
+    Ok(services.any(|own| snapshot.is_running(&own.id)))
+}
