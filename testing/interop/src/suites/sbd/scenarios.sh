@@ -15,7 +15,7 @@ attach() {
 format() {
     attach "$1"
     for sbd in "$THEIRS" "$OURS"; do
-        "$sbd" -d "$device" -1 1 -2 0 -3 3 -4 2 create
+        "$sbd" -d "$device" -1 1 -2 0 -3 2 -4 4 create
         "$sbd" -d "$device" allocate first >allocated
         for node in Second FIRST third fourth fifth "$(printf %063d 0)"; do
             "$sbd" -d "$device" allocate "$node" >>allocated
