@@ -354,6 +354,10 @@ impl World {
         if pool.peer(self.site.machine(0, |founder| founder.id)).is_none() {
             return;
         }
+        // A server of the pool before `--force-new-pool` can still be catching up with that one's log.
+        if pool.refounding != self.site.pool().refounding {
+            return;
+        }
         if let Some((newest, _)) = self.history.last_key_value()
             && index <= *newest
         {
