@@ -10,6 +10,4 @@ pub(crate) use machine::tap;
 pub use machine::{Emulator, Machine};
 pub use node::Node;
 pub use segment::Segment;
-
-/// The User Mode Linux kernel, as Debian installs it.
-pub const KERNEL: &str = "/usr/bin/linux.uml";
+pub use uml_kernel::KERNEL;

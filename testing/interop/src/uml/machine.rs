@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use parking_lot::{Condvar, Mutex};
 
-use super::{GUEST_VARIABLE, KERNEL, Segment};
+use super::{GUEST_VARIABLE, Segment};
 use crate::qemu;
 use crate::subprocess::{self, Finished};
 
@@ -223,9 +223,9 @@ fn command_line(
         }
         return Ok(words);
     }
+    let kernel = uml_kernel::command_line(directory)?;
     let directory = directory.display();
     let own = vec![
-        KERNEL.to_owned(),
         format!("mem={MEMORY}"),
         format!("umid={name}"),
         format!("uml_dir={directory}/umid"),
@@ -244,7 +244,7 @@ fn command_line(
         format!("lockstep_mailbox={directory}"),
         format!("lockstep_modules={MODULES}"),
     ];
-    Ok([own, parameters].concat())
+    Ok([kernel, own, parameters].concat())
 }
 
 /// Reads a User Mode Linux guest's serial line until it closes, and records in `answers` that the guest has

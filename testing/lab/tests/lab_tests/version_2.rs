@@ -5,8 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use testing_lab::{can_run, program};
-
-const KERNEL: &str = "/usr/bin/linux.uml";
+use uml_kernel::KERNEL;
 
 /// The time to boot the guest kernel and a server inside it.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -33,7 +32,9 @@ fn limits_hold_with_version_2() {
     put("run.sh", include_str!("../version_2/run.sh"));
     std::fs::copy(program(), guest.path().join("lockstep")).expect("the program");
     let path = guest.path().display();
-    let mut kernel = Command::new(KERNEL)
+    let words = uml_kernel::command_line(guest.path()).expect("the kernel's library");
+    let mut kernel = Command::new(&words[0])
+        .args(&words[1..])
         .args([
             "mem=768M",
             "root=/dev/root",
