@@ -16,6 +16,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use cluster_model::exit_code::{ARGS, GENERIC, NOT_RUNNING, SUCCESS, UNIMPLEMENTED};
+use rustix::process::Pid;
 
 use crate::daemon::RequestError;
 
@@ -35,6 +36,8 @@ enum AgentError {
         "{mounted} is mounted on {directory}, and would get the writes: unmount it, and clean up the resource"
     )]
     OtherFileSystem { mounted: String, directory: String },
+    #[error("the device is still mounted on {point} in the mount namespace of process {process}")]
+    MountedElsewhere { point: String, process: Pid },
     #[error("`{0}` is not an IP address")]
     InvalidAddress(String),
     #[error("no interface is on the network of {0}: set the parameter `nic`")]

@@ -1,6 +1,7 @@
 //! The `Filesystem` agent: mounts and unmounts a file system.
 
 mod mounts;
+mod namespaces;
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +9,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use block::mountinfo;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, getpid, kill_process};
 
 use super::{Agent, AgentError, POLL_INTERVAL, parameter, tool};
 use mounts::Mounts;
@@ -53,7 +54,32 @@ fn refuse_stranger(mounts: &Mounts<'_>) -> Result<(), AgentError> {
 }
 
 fn monitor() -> Result<bool, AgentError> {
-    inspect(|mounts| if mounts.is_mounted() { refuse_stranger(mounts).map(|()| true) } else { Ok(false) })?
+    inspect(|mounts| {
+        if mounts.is_mounted() {
+            return refuse_stranger(mounts).map(|()| true);
+        }
+        match leftover(mounts) {
+            Some(Leftover { point, processes }) => {
+                Err(AgentError::MountedElsewhere { point, process: processes[0] })
+            }
+            None => Ok(false),
+        }
+    })?
+}
+
+/// A mount that keeps the device in use in another mount namespace.
+struct Leftover {
+    point: String,
+    /// The processes of that namespace, of which there is at least one.
+    processes: Vec<Pid>,
+}
+
+fn leftover(mounts: &Mounts<'_>) -> Option<Leftover> {
+    let device = mounts.released_device()?;
+    namespaces::others().find_map(|namespace| {
+        let point = mounts::next_leftover(&namespace.table, device)?.to_owned();
+        Some(Leftover { point, processes: namespace.processes })
+    })
 }
 
 fn start() -> Result<(), AgentError> {
@@ -67,39 +93,62 @@ fn start() -> Result<(), AgentError> {
 
 fn stop() -> Result<(), AgentError> {
     let began = Instant::now();
-    let is_false =
-        |value: String| ["false", "no", "off", "0"].iter().any(|word| word.eq_ignore_ascii_case(&value));
-    let may_kill = !parameter("force_unmount").is_some_and(is_false);
-    // If the processes cannot be killed, the operation's timeout ends this loop.
+    // If the processes cannot be killed, the operation's timeout ends these loops.
     while let Some(point) = inspect(|mounts| mounts.next_to_unmount().map(str::to_owned))? {
-        let Err(why) = tool("umount", &[&point]) else { continue };
-        let signal = if began.elapsed() < KILL_AFTER { Signal::TERM } else { Signal::KILL };
-        let users = if may_kill { users(&point) } else { Vec::new() };
-        if users.is_empty() && began.elapsed() > 2 * KILL_AFTER {
-            return Err(why);
+        if let Err(why) = tool("umount", &[&point]) {
+            end_users(&point, namespaces::all_processes(), began, why)?;
         }
-        for user in users {
-            let _ = kill_process(user, signal);
+    }
+    while let Some(Leftover { point, processes }) = inspect(leftover)? {
+        let process = processes[0];
+        let unmounted = if point == "/" {
+            // Unmounting a root only makes it read-only. It goes away with the namespace's last process.
+            Err(AgentError::MountedElsewhere { point: point.clone(), process })
+        } else {
+            tool("umount", &["--namespace", &process.to_string(), &point])
+        };
+        if let Err(why) = unmounted {
+            end_users(&point, processes.into_iter(), began, why)?;
         }
-        sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
-/// The processes that use a path below `directory`. Only link targets in /proc are compared, because a hung
-/// file system would block stat.
-fn users(directory: &str) -> Vec<Pid> {
-    let own = std::process::id() as i32;
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    let uses = |pid: &i32| {
-        let process = format!("/proc/{pid}");
-        let is_below = |link: &Path| fs::read_link(link).is_ok_and(|target| target.starts_with(directory));
-        let has_open = || {
-            let open = fs::read_dir(format!("{process}/fd")).into_iter().flatten().flatten();
-            open.into_iter().any(|entry| is_below(&entry.path()))
-        };
-        ["cwd", "root", "exe"].iter().any(|link| is_below(&Path::new(&process).join(link))) || has_open()
+/// Signals those of `processes` that keep `point` busy, and pauses. Returns `why` the unmount failed if there are none
+/// and the stop, which started at `began`, has waited long enough.
+fn end_users(
+    point: &str,
+    processes: impl Iterator<Item = Pid>,
+    began: Instant,
+    why: AgentError,
+) -> Result<(), AgentError> {
+    let is_false =
+        |value: String| ["false", "no", "off", "0"].iter().any(|word| word.eq_ignore_ascii_case(&value));
+    let may_kill = !parameter("force_unmount").is_some_and(is_false);
+    let users: Vec<Pid> = if may_kill {
+        processes.filter(|process| *process != getpid() && uses(*process, point)).collect()
+    } else {
+        Vec::new()
     };
-    pids.filter(|pid| *pid != own).filter(uses).filter_map(Pid::from_raw).collect()
+    if users.is_empty() && began.elapsed() > 2 * KILL_AFTER {
+        return Err(why);
+    }
+    let signal = if began.elapsed() < KILL_AFTER { Signal::TERM } else { Signal::KILL };
+    for user in users {
+        let _ = kill_process(user, signal);
+    }
+    sleep(POLL_INTERVAL);
+    Ok(())
+}
+
+/// Whether a process uses a path below `directory`. Only link targets in /proc are compared, because a hung
+/// file system would block stat.
+fn uses(process: Pid, directory: &str) -> bool {
+    let process = format!("/proc/{process}");
+    let is_below = |link: &Path| fs::read_link(link).is_ok_and(|target| target.starts_with(directory));
+    let has_open = || {
+        let open = fs::read_dir(format!("{process}/fd")).into_iter().flatten().flatten();
+        open.into_iter().any(|entry| is_below(&entry.path()))
+    };
+    ["cwd", "root", "exe"].iter().any(|link| is_below(&Path::new(&process).join(link))) || has_open()
 }

@@ -58,6 +58,33 @@ impl Mounts<'_> {
         let is_below = |mount: &Mount| Path::new(&mount.point).starts_with(self.directory);
         later.iter().rfind(|mount| is_below(mount) || is_bound(mount)).map(|mount| mount.point.as_str())
     }
+
+    /// The number of the resource's block device, if nothing in this table uses that device. A mount in another
+    /// namespace is then left over from the resource, and is not the copy of somebody else's.
+    pub fn released_device(&self) -> Option<u64> {
+        let number = device_number(self.device)?;
+        (!self.table.iter().any(|mount| holds(mount, number))).then_some(number)
+    }
+}
+
+/// Btrfs and FUSE report an anonymous device, so only their source identifies the block device.
+fn holds(mount: &Mount, device: u64) -> bool {
+    match mount.device {
+        (0, _) => device_number(&mount.source) == Some(device),
+        (major, minor) => rustix::fs::makedev(major, minor) == device,
+    }
+}
+
+/// The mount point to release next in another namespace's `table`: the root if it is on the block device `device`,
+/// and otherwise that of the latest mount of the device or below one.
+pub fn next_leftover(table: &[Mount], device: u64) -> Option<&str> {
+    let points: Vec<&str> =
+        table.iter().filter(|mount| holds(mount, device)).map(|mount| mount.point.as_str()).collect();
+    if points.contains(&"/") {
+        return Some("/");
+    }
+    let is_below = |mount: &&Mount| points.iter().any(|point| Path::new(&mount.point).starts_with(point));
+    table.iter().rfind(is_below).map(|mount| mount.point.as_str())
 }
 
 #[cfg(test)]
