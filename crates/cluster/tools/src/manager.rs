@@ -14,7 +14,7 @@ use jiff::ZonedDateTime;
 use crate::daemon::{RequestError, connect};
 use crate::display::{Snapshot, Source};
 use cib_file::CibFile;
-pub use cib_file::{file, shadow_file, use_file};
+pub use cib_file::{file, shadow, shadow_file, use_file};
 pub use safeguard::{check_safety, erases_running_resources, overrule_safeguard};
 pub use status_change::attribute_request;
 

@@ -2,6 +2,8 @@
 
 use std::ffi::OsString;
 use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -23,9 +25,14 @@ fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
+/// The name in `CIB_shadow`, which stays set for a whole shell.
+pub fn shadow() -> Option<String> {
+    variable("CIB_shadow").map(|name| name.to_string_lossy().into_owned())
+}
+
 /// The file that the command line, `CIB_shadow` or `CIB_file` selects.
 pub fn file() -> Option<PathBuf> {
-    let shadow = variable("CIB_shadow").map(|name| shadow_file(&name.to_string_lossy()));
+    let shadow = shadow().map(|name| shadow_file(&name));
     CHOSEN.get().cloned().or(shadow).or_else(|| variable("CIB_file").map(PathBuf::from))
 }
 
@@ -90,6 +97,37 @@ impl CibFile {
             changed.set("epoch", epoch.saturating_add(1).to_string());
             changed.set("num_updates", "0");
         }
-        std::fs::write(&self.path, changed.to_string()).map_err(|why| file_error(&self.path, &why))
+        overwrite(&self.path, changed.to_string().as_bytes()).map_err(|why| file_error(&self.path, &why))
     }
+}
+
+/// Gives a file new contents and keeps its inode. A whole copy lies beside it meanwhile, and stays if that fails.
+fn overwrite(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let path = path.canonicalize()?;
+    let file = File::options().write(true).open(&path)?;
+    let mut copy = tempfile::Builder::new()
+        .prefix(&path.with_added_extension("new-").file_name().unwrap_or_default())
+        .tempfile_in(path.parent().unwrap_or(&path))?;
+    copy.as_file_mut().write_all(contents)?;
+    copy.as_file().sync_all()?;
+
+    // The part beyond the present end comes first, so that a full disk leaves the present contents as they are.
+    let length = file.metadata()?.len();
+    let (head, tail) = contents.split_at(contents.len().min(usize::try_from(length).unwrap_or(usize::MAX)));
+    if let Err(why) = file.write_all_at(tail, length) {
+        file.set_len(length)?;
+        return Err(why);
+    }
+    let finish = || {
+        file.write_all_at(head, 0)?;
+        file.set_len(contents.len() as u64)?;
+        file.sync_all()
+    };
+    finish().map_err(|why| {
+        copy.disable_cleanup(true);
+        io::Error::other(format!(
+            "{why}; it may be damaged, and {} has the changed CIB",
+            copy.path().display()
+        ))
+    })
 }
