@@ -58,12 +58,13 @@ const EXIT_USAGE: u8 = 2;
 /// rely on.
 const EXIT_BROKEN_PIPE: i32 = 128 + 13;
 
-/// Turns the panic of a failed `print!` into an exit: silent for a closed pipe (`… | head`), and with an
+/// Turns the panic of a failed `print!` or `eprint!` into an exit: silent for a closed pipe (`… | head`), and with an
 /// error message otherwise, such as for a full disk.
 fn exit_if_output_fails() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        match panic.payload_as_str().and_then(|message| message.strip_prefix("failed printing to stdout: ")) {
+        let failure = panic.payload_as_str().and_then(|message| message.strip_prefix("failed printing to "));
+        match failure.and_then(|failure| failure.split_once(": ")).map(|(_stream, error)| error) {
             Some(error) if error.starts_with("Broken pipe") => std::process::exit(EXIT_BROKEN_PIPE),
             Some(error) => cli::exit_for_lost_output(error),
             None => report(panic),

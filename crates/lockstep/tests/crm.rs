@@ -61,6 +61,40 @@ impl Cib {
 }
 
 #[test]
+fn a_file_that_cannot_grow_keeps_its_cib() {
+    let cib = Cib::new();
+    let before = cib.run("configure show");
+    let line = format!("configure primitive x {ADDRESS} description={}", "x".repeat(4096));
+    let limited = format!("trap '' XFSZ; ulimit -f 4; exec \"$0\" crm -F {line}");
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &limited, env!("CARGO_BIN_EXE_lockstep")]).env("CIB_file", cib.0.path());
+    let error = String::from_utf8(shell.output().unwrap().stderr).unwrap();
+    assert!(error.contains("File too large"), "{error}");
+    assert_eq!(cib.run("configure save -"), before);
+}
+
+#[test]
+fn crm_resource_changes_nothing_when_it_fails() {
+    let cib = Cib::new();
+    let before = cib.run("configure show");
+    let earlier = NamedTempFile::new().unwrap();
+    std::fs::write(earlier.path(), "kept").unwrap();
+    for (line, reason) in [
+        ("-r running -M -N b --output-to /absent/file".to_owned(), "cannot write the output"),
+        ("-r running -D -t group".to_owned(), "use `-t primitive`"),
+        (format!("-r absent -q --output-to {}", earlier.path().display()), "not found"),
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_lockstep"));
+        let output =
+            command.arg("crm_resource").args(line.split(' ')).env("CIB_file", cib.0.path()).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains(reason), "{line}: {error}");
+        assert_eq!(cib.run("configure show"), before);
+    }
+    assert_eq!(std::fs::read_to_string(earlier.path()).unwrap(), "kept");
+}
+
+#[test]
 fn a_misspelling_is_refused_only_when_it_is_new() {
     let cib = Cib::new();
     cib.refuses("configure primitive x ocf:lockstep:IPadr2", "", "did you mean `ocf:lockstep:IPaddr2`?");

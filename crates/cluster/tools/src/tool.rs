@@ -78,6 +78,10 @@ pub fn run(
     options: &OutputOptions,
     action: impl FnOnce(&mut Output) -> Result<(), Failure>,
 ) -> ExitCode {
+    if let Err(failure) = options.check_file() {
+        eprintln!("{program}: {}", failure.message);
+        return failure.status.into();
+    }
     let mut output = Output::new(options);
     let result = action(&mut output);
     output.finish(program, args, result)

@@ -12,7 +12,7 @@ use std::ffi::{OsStr, OsString};
 
 use clap::builder::{PossibleValue, TypedValueParser};
 use clap::{Arg, ArgMatches, Command, Parser};
-pub use output::{exit_for_lost_output, print};
+pub use output::{CHANGES_STAY, exit_for_lost_output, print};
 
 /// A command-line keyword with its documentation and its implementation.
 pub struct Keyword<A> {

@@ -391,6 +391,16 @@ fn the_filesystem_agent_tells_its_own_mount_from_others() {
     lab.wait_until(TIMEOUT, "a", "test -d /srv/lost+found");
     lab.inside("a", "mkdir /srv/www /www && mount --bind /srv/www /www && mount -t tmpfs over /srv");
     lab.inside("a", "crm -w resource stop fs && ! grep -E ' /(srv|www) ' /proc/mounts");
+
+    // Containers with a volume on the device: one is idle, and one keeps its mount busy.
+    lab.inside("a", "crm -w resource start fs");
+    for (name, directory) in [("idle", "/"), ("busy", "/srv")] {
+        let program = format!("cd {directory} && echo $$ > /run/{name} && exec sleep 600");
+        lab.inside("a", &format!("setsid -f unshare --mount sh -c '{program}' </dev/null >/dev/null 2>&1"));
+        lab.wait_until(TIMEOUT, "a", &format!("grep ' /srv ' /proc/$(cat /run/{name})/mounts"));
+    }
+    lab.inside("a", "crm -w resource stop fs && ! grep -s ' /srv ' /proc/[0-9]*/mounts | grep .");
+    lab.inside("a", "kill -0 $(cat /run/idle)");
 }
 
 #[test]
@@ -432,7 +442,10 @@ esac";
     });
     lab.inside("a", "crm configure <<END\nprimitive role ocf:test:role\nms roles role\nEND");
     lab.wait_until(TIMEOUT, "a", "crm -w resource promote roles");
-    lab.inside("a", "crm -w resource unmanage roles");
+    lab.inside("a", "crm -w resource move roles b && crm -w resource ban db b");
+    lab.inside("a", "crm -w configure colocation tied inf: roles:Promoted db");
+    assert!(lab.expect_status("a", "crm -w resource move roles b", 1).contains("role is not promoted on b"));
+    lab.inside("a", "crm -w resource clear roles && crm -w resource unmanage roles");
     assert!(lab.expect_status("a", "crm -w resource demote roles", 1).contains("role is not demoted"));
     lab.inside("a", "crm resource manage roles && crm -w resource demote roles");
 }

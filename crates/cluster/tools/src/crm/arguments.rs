@@ -189,7 +189,7 @@ pub enum Configure {
     },
     /// Report unsupported or invalid settings in the configuration
     Verify,
-    /// Store the changes of this session
+    /// Store the changes so far. In a script, consecutive `configure` commands are stored together
     Commit,
     /// Discard the changes of this session
     Refresh,

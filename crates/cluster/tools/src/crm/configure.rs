@@ -226,6 +226,10 @@ fn save(cib: &Element, words: &[String]) -> CommandResult {
         return Err(format!("`{}` selects nothing, so {file} was not written", selectors.join(" ")).into());
     }
     let text = render(cib, selection)?;
+    if file == "-" {
+        cli::print(text);
+        return Ok(());
+    }
     crate::tool::write_private(Path::new(file), &text).map_err(|why| format!("{file}: {why}").into())
 }
 

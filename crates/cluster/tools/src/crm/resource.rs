@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use cluster_cib::{EditError, Element, find_resource};
 use cluster_manager_api::{Adjustment, Move, Request};
+use cluster_model::Role;
 
 use super::arguments::{Access, Attribute, Options, Relocation, Resource, Scope};
 use super::starting::Goal;
@@ -165,15 +166,25 @@ fn relocate(relocation: &Relocation, is_ban: bool, waits: bool) -> CommandResult
     if !waits {
         return Ok(());
     }
-    let (ids, former) = (std::slice::from_ref(id), nodes_of(&snapshot, id)?);
+    let ids = std::slice::from_ref(id);
+    let awaited = awaited_resources(&snapshot, ids);
+    let promoted = promoted_nodes(&snapshot, id);
+    let former = if promoted.is_empty() { nodes_of(&snapshot, id)? } else { promoted.clone() };
     match (node, former.first()) {
         (Some(node), _) if is_ban => Stop::ResourcesOn(ids, node).complete(),
-        (Some(node), _) => Goal::On(node).complete(&awaited_resources(&snapshot, ids)),
-        (None, Some(node)) if former.len() == 1 => {
-            Goal::AwayFrom(node).complete(&awaited_resources(&snapshot, ids))
-        }
+        // A promotable clone already runs on the destination. What its move changes is the promoted role.
+        (Some(node), _) if !promoted.is_empty() => Goal::PromotedOn(node).complete(&awaited),
+        (Some(node), _) => Goal::On(node).complete(&awaited),
+        (None, Some(node)) if promoted.len() == 1 => Goal::PromotedAwayFrom(node).complete(&awaited),
+        (None, Some(node)) if former.len() == 1 => Goal::AwayFrom(node).complete(&awaited),
         (None, _) => Ok(()),
     }
+}
+
+fn promoted_nodes(snapshot: &Snapshot, id: &str) -> BTreeSet<String> {
+    let primitives = snapshot.configuration().primitives_of(id);
+    let instances = primitives.iter().flat_map(|primitive| snapshot.instances(&primitive.id));
+    instances.filter(|own| own.role == Role::Promoted).flat_map(|own| own.running_on.clone()).collect()
 }
 
 /// Stores the constraint of a move or a ban. `options` are those of `crm_resource`.

@@ -17,6 +17,9 @@ pub enum Goal<'a> {
     On(&'a str),
     /// Active on some other node than this one.
     AwayFrom(&'a str),
+    PromotedOn(&'a str),
+    /// Promoted on some other node than this one.
+    PromotedAwayFrom(&'a str),
 }
 
 impl Goal<'_> {
@@ -39,9 +42,18 @@ impl Goal<'_> {
         let is_demoted = instances.iter().all(|own| own.role != Role::Promoted);
         instances.retain(|instance| !instance.is_failed);
         let mut nodes = instances.iter().flat_map(|instance| &instance.running_on);
+        let promoted = instances.iter().filter(|own| own.role == Role::Promoted);
+        let mut promoted_nodes = promoted.flat_map(|instance| &instance.running_on);
         let (is_reached, wanted) = match self {
             Self::Started => (nodes.next().is_some(), "running".to_owned()),
-            Self::Promoted => (instances.iter().any(|own| own.role == Role::Promoted), "promoted".to_owned()),
+            Self::Promoted => (promoted_nodes.next().is_some(), "promoted".to_owned()),
+            Self::PromotedOn(node) => {
+                (promoted_nodes.any(|own| own.eq_ignore_ascii_case(node)), format!("promoted on {node}"))
+            }
+            Self::PromotedAwayFrom(node) => (
+                promoted_nodes.any(|own| !own.eq_ignore_ascii_case(node)),
+                format!("promoted on another node than {node}"),
+            ),
             Self::Demoted => (is_demoted, "demoted".to_owned()),
             Self::On(node) => (nodes.any(|own| own.eq_ignore_ascii_case(node)), format!("running on {node}")),
             Self::AwayFrom(node) => (

@@ -10,6 +10,7 @@ use cluster_model::{
 
 use super::Context;
 use super::arguments::{Command, CommandLine};
+use crate::manager;
 use crate::tool::{self, Failure, Output, exit};
 
 /// A call of an agent that the command line asks for.
@@ -186,6 +187,16 @@ fn configured_call(context: &Context<'_>, action: &Action<'_>) -> Result<Call, F
     let attributes = context.attributes_of(&node);
     let definition = Definition::new(configuration, instance, &attributes)
         .ok_or_else(|| Failure::unsupported(&format!("--{} for a group or an orphan", action.option)))?;
+    if let Some(shadow) = manager::shadow()
+        && ["start", "stop", "promote", "demote"].contains(&action.name)
+        && !context.line.force
+    {
+        let message = format!(
+            "--{} would act on the real {id} on this node, not on the shadow `{shadow}`; see --force",
+            action.option
+        );
+        return Err(Failure::new(exit::UNSAFE, message));
+    }
     let is_risky =
         ["start", "promote", "demote"].contains(&action.name) && context.clone_around(id).is_some();
     if is_risky && !context.line.force && !context.places(id).is_empty() {

@@ -129,7 +129,14 @@ pub fn delete(context: &Context<'_>) -> Result<(), Failure> {
         manager::overrule_safeguard();
     }
     manager::transact(|cib| {
-        remove(cib.child_mut("configuration").child_mut("resources"), tag, id);
+        let resources = cib.child_mut("configuration").child_mut("resources");
+        if let Some(found) =
+            resources.descendants().into_iter().find(|own| own.is_resource() && own.id() == id)
+            && found.name != tag
+        {
+            return Err(Failure::not_found(format!("{id} is not a {tag}; use `-t {}`", found.name)));
+        }
+        remove(resources, tag, id);
         Ok(())
     })
 }

@@ -1,8 +1,9 @@
 //! A tool's result, as text or as Pacemaker's `<pacemaker-result>`.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use cluster_cib::Element;
@@ -29,6 +30,23 @@ pub struct OutputOptions {
     /// No effect
     #[arg(long)]
     text_fancy: bool,
+}
+
+impl OutputOptions {
+    fn file(&self) -> Option<&Path> {
+        self.output_to.as_deref().filter(|path| path.as_os_str() != "-")
+    }
+
+    /// Fails if the output file cannot be created, so that a mistyped path is noticed before anything is changed.
+    pub(super) fn check_file(&self) -> Result<(), Failure> {
+        // Opening and closing a pipe would end its reader.
+        let Some(path) = self.file().filter(|path| !path.exists() || path.is_file() || path.is_dir()) else {
+            return Ok(());
+        };
+        File::options().append(true).create(true).open(path).map(drop).map_err(|why| {
+            Failure::new(exit::CANNOT_CREATE, format!("cannot write the output to {}: {why}", path.display()))
+        })
+    }
 }
 
 /// Collects both forms of the output, and prints the chosen one at the end.
@@ -61,14 +79,15 @@ impl Output {
             Format::Text => (self.text, error),
             Format::Xml => (api_result(program, args, self.elements, status, error).to_string(), None),
         };
-        let written = match self.options.output_to.filter(|path| path.as_os_str() != "-") {
+        let written = match self.options.file() {
+            Some(_) if status != 0 && text.is_empty() => Ok(()),
             Some(path) => std::fs::write(path, text),
             None => std::io::stdout().write_all(text.as_bytes()),
         };
         error.inspect(|error| eprintln!("{error}"));
         match written {
             Err(why) if why.kind() != std::io::ErrorKind::BrokenPipe => {
-                eprintln!("{program}: cannot write the output: {why}");
+                eprintln!("{program}: cannot write the output: {why}. {}", cli::CHANGES_STAY);
                 exit::CANNOT_CREATE.into()
             }
             _ => status.into(),

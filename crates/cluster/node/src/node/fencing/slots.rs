@@ -98,7 +98,7 @@ impl State {
             if let Some(other) = cluster_sbd::other_devices(&written, read).first() {
                 let why =
                     format!("{id} writes to {}, which sbd on {own_name} does not read", other.display());
-                subject.raise_for(&condition::CLUSTER_SBD_UNWATCHED, id, why);
+                subject.raise_for(&condition::CLUSTER_SBD_UNWATCHED, &own_name, why);
             }
         }
         for (id, name) in self.names() {
