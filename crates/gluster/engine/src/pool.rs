@@ -2,6 +2,7 @@
 
 mod bitrot;
 mod bricks;
+mod bypasses;
 mod change;
 mod create;
 mod geo;
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use support::Unsupported;
 use uuid::Uuid;
 
+pub use bypasses::Bypass;
 pub use change::Change;
 pub use create::{NewBrick, NewVolume};
 pub use geo::GeoChange;
@@ -77,6 +79,8 @@ pub struct Pool {
     /// The peers that have not been probed since the refounding. They do not follow this configuration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreturned: Vec<Uuid>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bypasses: Vec<Bypass>,
 }
 
 /// The end of the Raft log from which `--force-new-pool` has last taken the configuration.

@@ -16,6 +16,7 @@ mod brick_directories;
 mod brick_ops;
 mod brick_path;
 mod brick_supervisor;
+mod bypassed_bricks;
 mod commands;
 mod configuration;
 mod confirmation;

@@ -69,7 +69,7 @@ fn wanted_change(request: &Request) -> Option<String> {
 /// Describes a change like [`wanted_change`]. `None` for those that the daemon makes by itself.
 fn made_change(change: &Change, before: &Pool) -> Option<String> {
     Some(match change {
-        Change::NamePeer { .. } | Change::RaiseProtocol { .. } => return None,
+        Change::NamePeer { .. } | Change::RaiseProtocol { .. } | Change::RecordBypasses(_) => return None,
         Change::Set { options, .. } if options[0].0 == "performance.client-io-threads" => return None,
         Change::AddPeer(peer) => format!("probe {}", peer.name()),
         Change::RemovePeer { peer, .. } => {

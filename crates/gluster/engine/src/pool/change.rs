@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{
-    GeoChange, NewBrick, NewVolume, Peer, Pool, QuotaChange, SnapshotChange, bitrot, invariants, tasks,
+    Bypass, GeoChange, NewBrick, NewVolume, Peer, Pool, QuotaChange, SnapshotChange, bitrot, invariants,
+    tasks,
 };
 
 /// A change to the pool's configuration. It already contains all random values and resolved names, so
@@ -94,6 +95,8 @@ pub enum Change {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         keeps_logical_volume: bool,
     },
+    /// Records the absent replicas without which the following change fills a new one.
+    RecordBypasses(Vec<Bypass>),
     /// Records a new rebalance task for the volume (`volume rebalance … start`).
     StartRebalance {
         volume: String,
@@ -193,6 +196,10 @@ impl Pool {
             }
             Change::Adopt => {
                 self.is_handed_back = false;
+                Ok(())
+            }
+            Change::RecordBypasses(bypasses) => {
+                self.record_bypasses(bypasses);
                 Ok(())
             }
             Change::RaiseOpVersion(version) => self.raise_op_version(*version),

@@ -22,6 +22,7 @@ impl Change {
             Self::RaiseProtocol { .. } => 0,
             Self::Create(new) if new.brick_numbers.is_some() => 1,
             Self::RemovePeer { keeps_snapshots: true, .. }
+            | Self::RecordBypasses(_)
             | Self::ReplaceBrick { keeps_logical_volume: true, .. } => 1,
             Self::AddPeer(_)
             | Self::NamePeer { .. }

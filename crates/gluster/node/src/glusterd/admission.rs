@@ -92,8 +92,8 @@ pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Resu
             format!("holds files that are not the volume's, and self-heal would delete them. {RIGHT_DISK}")
         }
         (Purpose::Replica, Origin::Superseded) => format!(
-            "is not the directory that last served as this brick, so its files may be outdated. {RIGHT_DISK} and \
-             let 'reset-brick' fill a new one. Keep the old one until you know that the volume has its files"
+            "is not the directory that last served as this brick, or has changes that --accept-data-loss has given up, so \
+             its files may differ from the volume's. {RIGHT_DISK} and let 'reset-brick' fill a new one. Keep the old one until you know that the volume has its files"
         ),
     };
     Refusal::new(format!("{brick} {objection}"))

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use gluster_api::rebalance::{RemovalStep, TaskStatus, aggregate};
 use gluster_api::{Brick, BrickSpec, Refusal, Response, Volume, outcome};
-use gluster_engine::pool::{Change, Pool};
+use gluster_engine::pool::{Bypass, Change, Pool};
 
 use super::admission::Purpose;
 use super::local_server::LocalServer;
@@ -65,8 +65,10 @@ impl BrickChanges {
         let change = Change::AddBricks { volume, replicas, has_arbiter, bricks: bricks.clone(), force };
         pool.clone().apply(&change)?;
         self.safety.check_new_bricks(&name, before.id, &bricks, Purpose::Joining)?;
+        let mut bypasses = Vec::new();
         if replicas.is_some_and(|replicas| replicas > before.geometry.replicas()) {
             self.safety.check_sources(before, loss)?;
+            bypasses = self.safety.find_bypasses(before, None, loss);
         }
         self.proposer.check_readable_by_all(pool, &change)?;
         let is_first_replica = !before.is_redundant() && replicas.is_some_and(|replicas| replicas > 1);
@@ -80,8 +82,7 @@ impl BrickChanges {
             Phase::PreValidation,
             || {
                 self.with_paused_mounts(&name, || {
-                    self.proposer
-                        .commit_checked(change, checks)
+                    self.commit_filling(change, bypasses, checks)
                         .map(|()| self.queries.wait_for_new(&name, &bricks))
                 })
             },
@@ -91,6 +92,15 @@ impl BrickChanges {
             self.proposer.set_afterwards(&name, "performance.client-io-threads", "off")?;
         }
         Ok(remark)
+    }
+
+    /// Commits a change that brings in new bricks. The bypasses come first, so that none of those is filled before the
+    /// pool knows of them. Servers of protocol 0 cannot record them.
+    fn commit_filling(&self, change: Change, bypasses: Vec<Bypass>, checks: Checks) -> Result<(), Refusal> {
+        if !bypasses.is_empty() && self.local.pool().protocol() > 0 {
+            self.proposer.commit_checked(Change::RecordBypasses(bypasses), checks.clone())?;
+        }
+        self.proposer.commit_checked(change, checks)
     }
 
     pub fn remove(

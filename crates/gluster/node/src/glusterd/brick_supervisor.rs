@@ -9,6 +9,7 @@ use gluster_conf::findings::{self, Component};
 
 use super::admission::{self, ServiceRecord};
 use super::brick_access::pending_heals;
+use super::bypassed_bricks::BypassedBricks;
 use super::local_server::LocalServer;
 use super::multiplexing::{self, Multiplexer};
 use super::new_bricks::HealMarker;
@@ -37,6 +38,7 @@ pub struct BrickSupervisor {
     multiplexer: Arc<Multiplexer>,
     marker: Arc<HealMarker>,
     withheld: WithheldBricks,
+    pub(super) bypassed: BypassedBricks,
 }
 
 impl BrickSupervisor {
@@ -48,7 +50,16 @@ impl BrickSupervisor {
         multiplexer: Arc<Multiplexer>,
         marker: Arc<HealMarker>,
     ) -> Self {
-        Self { local, processes, volfiles, store, multiplexer, marker, withheld: WithheldBricks::default() }
+        Self {
+            local,
+            processes,
+            volfiles,
+            store,
+            multiplexer,
+            marker,
+            withheld: WithheldBricks::default(),
+            bypassed: BypassedBricks::default(),
+        }
     }
 
     pub fn start(
@@ -78,6 +89,7 @@ impl BrickSupervisor {
         expected_mounts::require_disk(&*self.local.host, &brick.host, &brick.path)
             .map_err(io::Error::other)?;
         brick_path::require_mark(&brick.path, volume.id, false).map_err(io::Error::other)?;
+        self.judge_bypasses(volume, brick)?;
         admission::check_start(&self.local, volume, brick).map_err(io::Error::other)?;
         // The record must outlast an attempt without the directory.
         std::fs::metadata(&brick.path)
@@ -175,6 +187,21 @@ impl BrickSupervisor {
         for volume in &self.local.pool().volumes {
             for brick in self.local.bricks(volume).filter(|brick| successor.has_removed(volume, brick)) {
                 self.processes.stop_brick(&volume.name, brick);
+            }
+        }
+    }
+
+    fn judge_bypasses(&self, volume: &Volume, brick: &Brick) -> io::Result<()> {
+        self.bypassed.judge(&self.local, volume, brick, || self.processes.stop_brick(&volume.name, brick))
+    }
+
+    /// Stops the bricks that have kept running while they were bypassed, if they have changes that were given up.
+    pub fn stop_bypassed(&self) {
+        for volume in &self.local.pool().volumes {
+            for brick in self.local.bricks(volume) {
+                if let Err(error) = self.judge_bypasses(volume, brick) {
+                    tracing::warn!("cannot record which disk serves as brick {brick}: {error}");
+                }
             }
         }
     }

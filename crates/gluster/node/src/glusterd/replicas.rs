@@ -1,5 +1,6 @@
 //! Prevents commands from removing the only up-to-date copy of a file, unless `--accept-data-loss` is given.
 
+mod bypasses;
 mod comparison;
 mod directories;
 mod disk_probe;

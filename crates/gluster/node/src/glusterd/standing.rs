@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_api::{Brick, Volume, VolumeState};
-use gluster_engine::pool::{Pool, Refounding};
+use gluster_engine::pool::{Bypass, Pool, Refounding};
 use serde::{Deserialize, Serialize};
 use threads::Instant;
 use threads::mpsc::channel;
@@ -51,6 +51,7 @@ pub struct Standing {
     is_detached: bool,
     shares: Vec<Share>,
     refounding: Option<Refounding>,
+    bypasses: Vec<Bypass>,
 }
 
 impl Standing {
@@ -68,7 +69,12 @@ impl Standing {
             }
         };
         let pool = local.pool();
-        Self { is_detached, shares: pool.volumes.iter().map(share).collect(), refounding: pool.refounding }
+        Self {
+            is_detached,
+            shares: pool.volumes.iter().map(share).collect(),
+            refounding: pool.refounding,
+            bypasses: pool.bypasses.iter().filter(|bypass| bypass.server == server).cloned().collect(),
+        }
     }
 
     /// Whether a later version of the volume lacks this brick of the server.
@@ -97,10 +103,12 @@ impl StandingCheck {
         for peer in pool.peers.iter().map(|peer| peer.id).filter(|peer| *peer != own) {
             let local = Arc::clone(&self.local);
             let client = Arc::clone(&self.client);
+            let bricks = Arc::clone(&self.bricks);
             let sender = sender.clone();
             threads::spawn(move || {
                 let reply = client.request(peer, &PeerRequest::Standing { server: own });
                 let Ok(PeerReply::Standing(standing)) = reply else { return };
+                bricks.bypassed.learn(&standing.bypasses);
                 if let Some(refounding) = standing.refounding {
                     let successor = Successor { server: peer, refounding, shares: standing.shares.clone() };
                     local.succession.record(&local.pool(), successor);
@@ -133,7 +141,7 @@ impl StandingCheck {
     }
 
     /// Leaves the pool if this server has been detached without being told, and stops the bricks that a new pool has
-    /// removed. Never returns.
+    /// removed or that were bypassed. Never returns.
     pub fn watch(&self) {
         let mut asked_at: Option<Instant> = None;
         loop {
@@ -148,6 +156,7 @@ impl StandingCheck {
                 }
             }
             self.bricks.stop_removed_by_successor();
+            self.bricks.stop_bypassed();
             threads::sleep(CHECK_INTERVAL);
         }
     }

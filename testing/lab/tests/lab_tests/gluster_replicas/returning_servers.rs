@@ -276,3 +276,45 @@ fn a_former_majority_heals_nothing_into_a_new_pool() {
     assert!(lab.expect_status("b", "lockstep status", 2).contains("a is in a new pool"));
     assert_eq!([files("a"), files("b")], ["f:current\nh:current\n", "f:former\ng:former\n"]);
 }
+
+#[test]
+fn a_bypassed_brick_keeps_the_changes_that_were_given_up() {
+    if !can_run("a_bypassed_brick_keeps_the_changes_that_were_given_up") {
+        return;
+    }
+    for is_new_pool in [false, true] {
+        let lab = servers("bypassed", &["a", "b", "c"]);
+        lab.inside("a", "gluster peer probe b && gluster peer probe c");
+        gluster(&lab, "a", "volume create v replica 3 a:/bricks/v b:/bricks/v c:/bricks/v");
+        gluster(&lab, "a", "volume start v");
+        lab.inside("a", "mount -t glusterfs a:/v /v && echo older and longer > /v/f");
+        kill_brick(&lab, "a", "v");
+        lab.inside("a", "echo new > /v/f && echo late > /v/g && sync /v/f /v/g /v && umount /v");
+        for server in ["b", "c"] {
+            kill_brick(&lab, server, "v");
+        }
+        lab.inside("b", STOP_GLUSTERD);
+        let mut restart = format!("{STOP_GLUSTERD}; {START_GLUSTERD}");
+        if is_new_pool {
+            lab.inside("c", STOP_GLUSTERD);
+            restart += " --force-new-pool";
+        }
+        lab.inside("a", &restart);
+        lab.wait_until(TIMEOUT, "a", "gluster volume status v | grep 'a:/bricks/v .* Y '");
+        let replace = "--accept-data-loss volume replace-brick v c:/bricks/v a:/bricks/w commit force";
+        lab.wait_until(TIMEOUT, "a", &format!("{GLUSTER} {replace}"));
+        lab.wait_until(TIMEOUT, "a", "gluster volume heal v; grep older /bricks/w/f");
+
+        lab.inside("b", START_GLUSTERD);
+        let log = "/var/log/glusterfs/glusterd.log";
+        lab.wait_until(TIMEOUT, "b", &format!("grep 'b:/bricks/v cannot be started.*has given up' {log}"));
+        lab.wait_until(TIMEOUT, "a", "gluster peer probe b");
+        lab.inside("a", "gluster volume start v force; gluster volume status v | grep 'b:/bricks/v .* N '");
+        assert_eq!(lab.inside("b", "cd /bricks/v && grep . *"), "f:new\ng:late\n");
+
+        lab.inside("b", "mv /bricks/v /bricks/former");
+        gluster(&lab, "a", "volume reset-brick v b:/bricks/v b:/bricks/v commit");
+        await_healed(&lab, "a", 3);
+        assert_eq!(lab.inside("b", "cd /bricks/v && grep -H . *"), "f:older and longer\n");
+    }
+}

@@ -181,6 +181,19 @@ impl<'a> ServiceRecord<'a> {
         self.allow_start()
     }
 
+    fn judgement_mark(&self, bypass: Uuid) -> PathBuf {
+        self.store.join(format!("{bypass}.judged"))
+    }
+
+    /// Whether the directory has been examined after this bypass. What it blames others for since is no concern of that.
+    pub fn has_judged(&self, bypass: Uuid) -> bool {
+        self.judgement_mark(bypass).exists()
+    }
+
+    pub fn set_judged(&self, bypass: Uuid) -> io::Result<()> {
+        self.create_mark(&self.judgement_mark(bypass))
+    }
+
     fn inventory_file(&self) -> PathBuf {
         self.file().with_extension("inventory")
     }

@@ -74,6 +74,7 @@ impl BrickChanges {
         // A reset brick becomes a heal sink, so it also loses any data that only it has.
         self.safety.check_copies(volume, &leaving, invocation)?;
         self.safety.check_replacement(volume, leaving[0], false, invocation.loss)?;
+        let bypasses = self.safety.find_bypasses(volume, Some(leaving[0]), invocation.loss);
         self.proposer.check_majority(pool)?;
         let checks = Checks::begin(Some(volume));
         brick_directories::with_prepared(
@@ -91,8 +92,7 @@ impl BrickChanges {
                         self.safety.check_replacement(volume, leaving[0], false, invocation.loss)
                     },
                     || {
-                        self.proposer
-                            .commit_checked(change, checks)
+                        self.commit_filling(change, bypasses, checks)
                             .map(|()| self.queries.wait_for_new(&name, &bricks))
                     },
                 )
