@@ -137,6 +137,7 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "sim",
             "testing-lab",
             "tree",
+            "uml-kernel",
             "unified-features",
             "xtask",
         ],
