@@ -243,11 +243,13 @@ impl Volume {
     /// Whether the volume needs a self-heal daemon: it is redundant and started, and the daemon is not
     /// disabled.
     pub fn wants_self_heal(&self) -> bool {
-        let is_off = self
-            .options
+        self.is_redundant() && self.state == VolumeState::Started && !self.has_self_heal_disabled()
+    }
+
+    pub fn has_self_heal_disabled(&self) -> bool {
+        self.options
             .iter()
-            .any(|(key, value)| key == self.self_heal_key() && options::boolean(value) == Some(false));
-        self.is_redundant() && self.state == VolumeState::Started && !is_off
+            .any(|(key, value)| key == self.self_heal_key() && options::boolean(value) == Some(false))
     }
 
     /// The volume's settings that Lockstep does not support.

@@ -59,8 +59,7 @@ pub struct Invocation {
 }
 
 fn refusal(volume: &Volume, what: &str, danger: &Hazard) -> Refusal {
-    let is_heal_off = volume.state == VolumeState::Started && !volume.wants_self_heal();
-    let enable = if is_heal_off {
+    let enable = if volume.has_self_heal_disabled() {
         format!("run 'gluster volume heal {} enable', ", volume.name)
     } else {
         String::new()

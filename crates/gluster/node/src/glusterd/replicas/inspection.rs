@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use gluster_brick::UNLINK_DIRECTORY;
 use gluster_format::bitrot::{BAD_FILE, QUARANTINE};
-use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, GFID2PATH, INTERNAL_DIR, LINK_TO, handle};
+use gluster_format::brick::{ANONYMOUS_INODE_DIR_PREFIX, GFID, GFID2PATH, INTERNAL_DIR, LINK_TO, handle};
 use gluster_format::{Gfid, ROOT};
 use observe::text::count;
 use rustix::io::Errno;
@@ -69,6 +69,9 @@ pub struct Inspection {
     pub is_marked: bool,
     /// The brick holds files or directories of the volume.
     pub has_entries: bool,
+    /// No client has looked up any entry of the root, so self-heal has nothing to copy from the brick.
+    #[serde(default)]
+    pub has_only_unknown_entries: bool,
     /// The brick started empty, and its root has not been healed yet.
     pub is_unfilled: bool,
     /// The pending heals in this brick's changelogs, keyed by the id of the blamed brick.
@@ -105,6 +108,7 @@ impl Inspection {
     pub fn read(root: &Path, own: &str, set: &[String]) -> io::Result<Self> {
         let mut found = Self {
             has_entries: has_entries(root)?,
+            has_only_unknown_entries: has_only_unknown_entries(root)?,
             is_unfilled: blames(root, own) == Ok(true),
             ..Self::default()
         };
@@ -237,16 +241,30 @@ fn list(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<std::fs:
     }
 }
 
+/// The paths in a brick's root, without what a file system or a brick creates by itself.
+fn root_entries(root: &Path) -> io::Result<impl Iterator<Item = io::Result<PathBuf>>> {
+    let is_private = |name: &OsStr| {
+        [INTERNAL_DIR, "lost+found", ".trashcan"].iter().any(|own| name == *own)
+            || name.as_bytes().starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes())
+    };
+    let public =
+        list(root)?.filter(move |entry| !entry.as_ref().is_ok_and(|entry| is_private(&entry.file_name())));
+    Ok(public.map(|entry| Ok(entry?.path())))
+}
+
 /// Whether a directory holds anything but what a file system or a brick creates by itself.
 pub fn has_entries(root: &Path) -> io::Result<bool> {
-    for entry in list(root)? {
-        let name = entry?.file_name();
-        let is_private = [INTERNAL_DIR, "lost+found", ".trashcan"].iter().any(|own| name == **own);
-        if !is_private && !name.as_bytes().starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes()) {
-            return Ok(true);
+    Ok(root_entries(root)?.next().transpose()?.is_some())
+}
+
+/// Whether the root has entries, and none of them has a gfid.
+fn has_only_unknown_entries(root: &Path) -> io::Result<bool> {
+    for path in root_entries(root)? {
+        if rustix::fs::lgetxattr(path?, GFID, &mut [0_u8; 0]) != Err(Errno::NODATA) {
+            return Ok(false);
         }
     }
-    Ok(false)
+    has_entries(root)
 }
 
 /// Resolves a directory's gfid to its path below the root. Returns `None` for other file types. Follows the

@@ -200,6 +200,14 @@ pub fn check_filling(set: &[Replica<'_>], leaving: &[&Brick]) -> Result<(), Haza
         let reason = absence.map_or_else(|| lack.clone(), |absence| format!("{absence}, and {lack}"));
         Some(Hazard { reason: format!("{} {reason}", one.brick), may_heal: has_source && absence.is_none() })
     };
+    // Files that were on a brick before `volume create` reach the others only by a lookup, which needs a quorum.
+    let has_nothing_to_heal = set
+        .iter()
+        .filter_map(Replica::inspection)
+        .all(|found| found.pending.is_empty() && (!found.has_entries || found.has_only_unknown_entries));
+    if has_nothing_to_heal {
+        return check_absentees(set, leaving);
+    }
     let staying = set.iter().filter(|one| !leaving.contains(&one.brick) && !one.is_new());
     let hazards: Vec<Hazard> = staying.filter_map(lack).collect();
     if hazards.is_empty() { check_absentees(set, leaving) } else { Err(combine(&hazards)) }
@@ -272,6 +280,18 @@ mod tests {
         assert_eq!(first_leaves(&[None, Some(up(&["a"]))], false), None, "a dead one");
         assert_eq!(first_leaves(&[Some(Inspection::default()), Some(up(&["a"]))], false), None, "a new disk");
         assert_eq!(first_leaves(&[Some(up(&["b"])), None, Some(up(&["b"]))], false), None);
+    }
+
+    #[test]
+    fn files_that_no_client_has_seen_make_no_empty_replica_stale() {
+        let bricks = bricks();
+        let empty = Inspection { has_entries: false, ..up(&[]) };
+        for has_only_unknown_entries in [true, false] {
+            let filled = Inspection { has_only_unknown_entries, ..up(&[]) };
+            let found = [Some(empty.clone()), Some(empty.clone()), Some(filled)];
+            let outcome = check_filling(&set(&bricks, &found, false), &[&bricks[0]]);
+            assert_eq!(outcome.is_ok(), has_only_unknown_entries, "{outcome:?}");
+        }
     }
 
     #[test]
