@@ -89,6 +89,9 @@ pub struct Status {
     /// The settings of `totem` and `quorum` as the daemon has read them, under their dotted names.
     #[serde(default)]
     pub settings: Vec<(String, String)>,
+    /// How many times the other nodes have continued without this one since its daemon started.
+    #[serde(default)]
+    pub evictions: u64,
 }
 
 impl Status {

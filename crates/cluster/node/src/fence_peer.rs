@@ -63,6 +63,10 @@ pub enum FencePeerError {
     UnknownPeer { peer: String, attribute: String },
     #[error("timed out: the peer is still a cluster member, or this node has no quorum; check `crm status`")]
     TimedOut,
+    #[error(
+        "the cluster has continued without this node, so the peer may have newer data; reconnect the mirror, or demote this node"
+    )]
+    Evicted,
     #[error(transparent)]
     Call(#[from] CallError),
 }
@@ -72,17 +76,25 @@ pub enum FencePeerError {
 /// if DRBD reconnects first.
 ///
 /// # Errors
-/// If the peer is unknown, no cluster manager answers, or nothing is decided within the timeout.
+/// If the peer is unknown, no cluster manager answers, this node is evicted meanwhile, or nothing is decided within the timeout.
 pub fn run() -> Result<ExitCode, FencePeerError> {
     let mut peer = Peer::new(host_from_environment().ok_or(FencePeerError::NoPeer)?);
     let (began, mut daemon) = (Instant::now(), None);
     let mut next_request = began;
+    let mut first_evictions = None;
     loop {
         let drbd = drbd_lease::status(&mut daemon, &peer.host().resource);
         if drbd.as_ref().is_some_and(is_connected) {
             return Ok(ExitCode::from(NO_VERDICT));
         }
-        let is_fenced = match call_daemon(&Request::Status) {
+        let reply = call_daemon(&Request::Status);
+        if let Ok(Reply::Status(status)) = &reply
+            && *first_evictions.get_or_insert(status.evictions) != status.evictions
+            && drbd.as_ref().is_none_or(waits_for_fencing)
+        {
+            return Err(FencePeerError::Evicted);
+        }
+        let is_fenced = match reply {
             Ok(Reply::Status(status)) => match judge(&mut peer, &status) {
                 Some(Verdict::Unknown) => return Err(unknown(peer.host())),
                 Some(Verdict::CannotWrite) => true,

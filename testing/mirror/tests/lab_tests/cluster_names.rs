@@ -112,6 +112,39 @@ fn a_voter_is_not_taken_for_the_peer() {
 }
 
 #[test]
+fn a_primary_that_was_cut_off_in_maintenance_yields_to_its_successor() {
+    if !can_run("a_primary_that_was_cut_off_in_maintenance_yields_to_its_successor") {
+        return;
+    }
+    for is_maintenance_resumed in [false, true] {
+        let pair = start("cut-off", &["alpha", "beta", "gamma"], OWN_HANDLER);
+        let lab = &pair.lab;
+        configure(lab, &format!("{OWN_AGENT}\nlocation only-votes disks -inf: gamma"));
+        pair.await_in_sync("drbd0", "Primary/Secondary");
+        lab.inside("drbd1", "crm maintenance on");
+        lab.fault(&["link-down", "drbd0"]);
+        lab.wait_until(TIMEOUT, "drbd1", "crm_mon -1 | grep -E 'alpha.*(UNCLEAN|OFFLINE)|OFFLINE.*alpha'");
+        lab.inside("drbd1", "crm configure delete first; crm maintenance off");
+        lab.wait_until(TIMEOUT, "drbd1", IS_PRIMARY);
+        lab.inside("drbd1", "echo newer | dd of=/dev/drbd0 bs=4k conv=sync oflag=direct status=none");
+        if is_maintenance_resumed {
+            lab.inside("drbd1", "crm maintenance on");
+        }
+        lab.fault(&["link-up", "drbd0"]);
+        if is_maintenance_resumed {
+            lab.wait_until(TIMEOUT, "drbd0", "drbdadm dstate r0 | grep ^Outdated/");
+            lab.inside("drbd0", "! dd if=/dev/zero of=/dev/drbd0 bs=4k count=1 oflag=direct");
+            lab.inside("drbd0", "drbdadm secondary r0");
+            for server in SERVERS {
+                lab.wait_until(TIMEOUT, server, "drbdadm cstate r0 | grep StandAlone && drbdadm connect r0");
+            }
+        }
+        pair.await_in_sync("drbd1", "Primary/Secondary");
+        lab.inside("drbd1", "head -c 5 /dev/drbd0 | grep newer");
+    }
+}
+
+#[test]
 fn linbits_handler_constrains_by_node_name() {
     let test = "linbits_handler_constrains_by_node_name";
     let files = ["/usr/lib/ocf/resource.d/linbit/drbd", "/usr/lib/drbd/crm-fence-peer.sh"];

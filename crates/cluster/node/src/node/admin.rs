@@ -76,6 +76,7 @@ impl State {
             last_man_standing: settings.standing_window.is_some(),
             awaits_startup_fencing: self.needs_startup_fencing(&self.options, &self.absences.states()),
             daemon_id: Some(self.daemon_id),
+            evictions: self.eviction_count,
             settings: settings.written.clone(),
             consensus_ms: settings.consensus.as_millis().try_into().ok(),
         }

@@ -93,7 +93,7 @@ impl Device {
                 "the disk's data is unrelated to the peer's, so it was detached again; check that it is the right \
                  disk, and run create-md on it to have it overwritten",
             ),
-            (D::Diskless, Some(Mismatch::Other)) => (
+            (D::Diskless, Some(Mismatch::Superseded | Mismatch::Other)) => (
                 code::STATE_NOT_ALLOWED,
                 "no resync with the peer's disk is possible in these roles and disk states, so the disk was \
                  detached again; remove the cause that the log names, and attach it again",

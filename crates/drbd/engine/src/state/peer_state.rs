@@ -9,6 +9,7 @@ use crate::jobs::StateExchange;
 use crate::metadata::generations::JUST_CREATED;
 use crate::request::disk_ops::DiskOpKind;
 use crate::state::State;
+use crate::state::sync_handshake::Mismatch;
 
 /// Whether `word` describes a node that is about to be a sync target and still has its stale data.
 fn is_stale_target(word: StateWord) -> bool {
@@ -23,6 +24,17 @@ impl StateExchange<'_> {
     fn refuse_wrong_generation(&mut self, exposed: u64) {
         self.ctx.log(Level::Error, format_args!("Can only connect to data with current UUID={exposed:016X}"));
         self.teardown().go_standalone();
+    }
+
+    /// Ends a Primary's wait for fencing, because the peer has continued without this volume's disk meanwhile. Fencing
+    /// it now would put the older data into service.
+    fn yield_to_newer_peer(&mut self, volume: u16) {
+        let text = "the peer has continued while this Primary was suspended; its I/O now fails. Unmount and demote \
+                    it, and connect both nodes";
+        self.ctx.log(Level::Error, text);
+        self.suspender().fail_io();
+        let outdated = State { disk: D::Outdated, ..self.devices[volume].state() };
+        self.transitions().apply(volume, outdated);
     }
 
     /// Starts a new generation before a resync to a disk that replaces another. Two Secondaries start none when a
@@ -235,7 +247,12 @@ impl StateExchange<'_> {
                 Err(_) if self.connection.handshake.is_peer_tentative() => {
                     return self.teardown().lose_connection(C::ProtocolError);
                 }
-                Err(_) => return self.connection.fail_handshake(self.ctx.now),
+                Err(mismatch) => {
+                    if mismatch == Mismatch::Superseded && self.suspension.reasons().fencing {
+                        self.yield_to_newer_peer(volume);
+                    }
+                    return self.connection.fail_handshake(self.ctx.now);
+                }
             }
         }
         ns.peer = word.role();
@@ -295,6 +312,10 @@ impl StateExchange<'_> {
             if let Err(error_code) = os.check(ns, primaries, true) {
                 let text = format!("State change failed: ({error_code})");
                 self.ctx.log(Level::Error, text);
+                if ns.role == Role::Primary && ns.peer == Role::Primary {
+                    // The other Primary needs the connection a little longer, to find out whether it is superseded.
+                    return self.connection.fail_handshake(self.ctx.now);
+                }
                 return self.teardown().go_standalone();
             }
             self.connection.established();

@@ -269,6 +269,12 @@ impl Suspender<'_> {
         self.ctx.reply(ticket, Ok(Vec::new()));
     }
 
+    /// Fails the suspended I/O at once, and all later I/O until the node is Secondary.
+    pub(super) fn fail_io(&mut self) {
+        self.suspension.io_policy = SuspendedIoPolicy::Fail;
+        self.apply_suspended_io_policy();
+    }
+
     /// Fails the suspended requests if the policy says so. Some may be on the local disk only, so the next
     /// handshake treats this node like a crashed Primary.
     pub(crate) fn apply_suspended_io_policy(&mut self) {

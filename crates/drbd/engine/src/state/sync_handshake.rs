@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::devices::Devices;
 use crate::event::Level;
 use crate::handlers::Handler;
-use crate::metadata::generations::{Generations, UuidCompareInput, Verdict, share_a_lineage};
+use crate::metadata::generations::{Generations, UuidCompareInput, Verdict, descends_from, share_a_lineage};
 use crate::state::split_brain::{SplitBrainInput, is_primary_victim, policy, recover};
 
 /// Why a comparison of two disks keeps them from being mirrored.
@@ -18,6 +18,8 @@ use crate::state::split_brain::{SplitBrainInput, is_primary_victim, policy, reco
 pub enum Mismatch {
     SplitBrain,
     Unrelated,
+    /// This node is Primary, and the peer has continued from its data.
+    Superseded,
     /// The log has the reason.
     Other,
 }
@@ -205,7 +207,8 @@ impl SyncHandshake<'_> {
             }
             if connection.options().rr_conflict != policy::VIOLENTLY {
                 ctx.log(Level::Error, "I shall become SyncTarget, but I am primary!");
-                return Err(Mismatch::Other);
+                let is_superseded = descends_from(&peer, before.current());
+                return Err(if is_superseded { Mismatch::Superseded } else { Mismatch::Other });
             }
             ctx.log(Level::Warning, "Becoming SyncTarget, violating the stable-data assumption");
         }

@@ -129,7 +129,8 @@ impl Transitions<'_> {
             device.requests.fail_local_only_writes();
         }
         let lacks_data = |s: State| s.role == Role::Primary && s.disk < D::UpToDate && s.pdsk < D::UpToDate;
-        if lacks_data(ns) && !lacks_data(os) {
+        // The handler usually reboots the node. That is needless once the applications' I/O is failed on purpose.
+        if lacks_data(ns) && !lacks_data(os) && !self.suspension.has_failed_io() {
             self.handler_runner().call(Handler::PriOnInconDegr, volume);
         }
         let source = |conn: C| matches!(conn, C::SyncSource | C::PausedSyncS);

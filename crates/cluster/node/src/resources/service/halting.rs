@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_controller::{Extent, Halt, kept_without_quorum, limits, primitive_id};
-use cluster_manager_api::{Condition, Instance, Level, Reply, Report, Request};
+use cluster_manager_api::{Condition, Instance, Level, Reply, Report, Request, Status};
 use cluster_model::{NoQuorumPolicy, Primitive, Takeover, exit_code};
 use threads::{Instant, JoinHandle};
 
@@ -53,6 +53,7 @@ impl ResourceService {
         (state.is_stale, state.is_evicted) = (true, true);
         drop(state);
         self.dlm.abandon();
+        self.await_current_cib();
         self.halt("this node was evicted", &|_| true, Extent::Stop, self.not_taken_over());
         let mut state = self.state();
         state.is_evicted = false;
@@ -60,6 +61,27 @@ impl ResourceService {
         self.node.resume_drbd_lease(evictions);
         state.queue_report();
         self.changed.notify_all();
+    }
+
+    /// Waits up to a token for the CIB of the others, if the own one exempts a running resource from the halt. They may
+    /// have ended the maintenance, and taken the resource over.
+    fn await_current_cib(self: &Arc<Self>) {
+        let has_unmanaged = || {
+            let state = self.state();
+            state.executor.active(Level::Started).any(|(id, _)| !state.executor.is_managed(id))
+        };
+        let is_current = || match self.forward(Request::Status, self.node.token()) {
+            Reply::Status(status) => self.has_all_reports(&status) && status.cib == self.state().cib.text(),
+            _ => false,
+        };
+        let began = Instant::now();
+        while has_unmanaged() && !is_current() && began.elapsed() < self.node.token() {
+            threads::sleep(POLL);
+        }
+    }
+
+    fn has_all_reports(&self, status: &Status) -> bool {
+        self.node.membership().members.keys().eq(status.reports.keys())
     }
 
     /// Starts this node's fencing if `no-quorum-policy=suicide` applies. The resources must not wait for it, because
@@ -117,7 +139,7 @@ impl ResourceService {
         let began = Instant::now();
         while began.elapsed() < self.node.token() {
             if let Reply::Status(mut status) = self.handle_request(Request::Status)
-                && self.node.membership().members.keys().eq(status.reports.keys())
+                && self.has_all_reports(&status)
             {
                 status.reports.remove(self.node.own_name());
                 return Some(status.reports.into_values().collect());
