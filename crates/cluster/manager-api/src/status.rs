@@ -19,6 +19,10 @@ pub struct Status {
     pub has_quorum: bool,
     /// The report of each member.
     pub reports: BTreeMap<String, Report>,
+    /// The last report of each member that has stopped reporting, as after a crash of its daemon or the coordinator's.
+    /// Only replies on the local socket carry it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub silent: BTreeMap<String, Report>,
     /// The nodes that the membership configuration lists.
     pub nodes: Vec<String>,
     /// Absent nodes that have to be fenced, with what was last seen there and has not been taken over.
@@ -87,7 +91,7 @@ impl Status {
     fn node_status(&self, configuration: &Configuration, node: &Node) -> NodeStatus {
         let none = NodeAttributes::new();
         let name = &node.name;
-        if let Some(report) = self.reports.get(name) {
+        if let Some(report) = self.reports.get(name).or_else(|| self.silent.get(name)) {
             let attributes = self.attributes.get(name).unwrap_or(&none);
             let mut status =
                 member_status(configuration, node, report, attributes, self.leaving.contains(name));

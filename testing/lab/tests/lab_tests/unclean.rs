@@ -451,6 +451,23 @@ esac";
 }
 
 #[test]
+fn a_service_is_never_shown_as_stopped_after_its_daemon_has_crashed() {
+    if !can_run("a_service_is_never_shown_as_stopped_after_its_daemon_has_crashed") {
+        return;
+    }
+    // The first node is the coordinator, and the last is not.
+    for crashing in ["a", "c"] {
+        let lab = cluster("silent", 3);
+        lab.inside("b", &format!("crm -w resource move db {crashing}"));
+        stop_daemon(&lab, crashing, "KILL");
+        let watch = "until crm node show | grep UNCLEAN; do crm resource status db; crm node show; done 2>&1";
+        let shown = lab.inside("b", watch);
+        assert!(!shown.contains("NOT running") && !shown.contains("OFFLINE"), "{shown}");
+        lab.inside("b", &format!("lockstep status | grep ' db .*possibly still on {crashing}'"));
+    }
+}
+
+#[test]
 fn a_crashed_daemon_finds_what_it_was_starting() {
     if !can_run("a_crashed_daemon_finds_what_it_was_starting") {
         return;

@@ -176,7 +176,8 @@ fn show(only: Option<&str>) -> CommandResult {
         None => {
             let status = manager::status()?;
             let state = |name: &String| {
-                (name.clone(), status.reports.contains_key(name), status.unclean.contains_key(name))
+                let is_member = status.reports.contains_key(name) || status.silent.contains_key(name);
+                (name.clone(), is_member, status.unclean.contains_key(name))
             };
             status.nodes.iter().map(state).collect()
         }

@@ -218,6 +218,7 @@ impl Term<'_> {
             coordinator: Some(self.coordinator.node.own_name().to_owned()),
             has_quorum: self.membership.has_write_lease || self.membership.is_quorate_until_fencing,
             reports: self.reports().map(|(name, latest)| (name.clone(), latest.report.clone())).collect(),
+            silent: BTreeMap::new(),
             nodes: self.node_names(),
             // The member that is asked adds what it last saw on these nodes.
             unclean: self

@@ -29,9 +29,13 @@ pub struct PolledStatus {
     own: Report,
     /// The latest report of each node, also of one that has gone since.
     last_seen: BTreeMap<String, Report>,
+    /// The nodes that have been members ever since their report in `last_seen`.
+    continuing: BTreeSet<String>,
     obstacles: BTreeMap<String, String>,
     /// By absent node, the primitives that it has left running.
     detached: BTreeMap<String, BTreeSet<String>>,
+    /// By silent or unclean node, the primitives that were last seen there.
+    unconfirmed: BTreeMap<String, BTreeSet<String>>,
     /// By primitive: how many polls in a row have found it below its target role.
     misses: BTreeMap<String, u32>,
 }
@@ -44,9 +48,15 @@ impl PolledStatus {
         Self { own_name: own_name.to_owned(), ..Self::default() }
     }
 
-    /// Remembers a status, and adds to it what was last seen on its unclean nodes and has not been taken over.
-    pub fn complete(&mut self, status: &mut Status) {
+    /// Remembers a status, and adds to it what was last seen on its unclean nodes and has not been taken over, and on
+    /// the members that do not report.
+    fn complete(&mut self, status: &mut Status, is_member: impl Fn(&str) -> bool) {
         self.last_seen.extend(status.reports.clone());
+        self.continuing.extend(status.reports.keys().cloned());
+        self.continuing.retain(|node| is_member(node));
+        for node in self.continuing.iter().filter(|node| !status.reports.contains_key(*node)) {
+            status.silent.insert(node.clone(), self.last_seen[node].clone());
+        }
         for (node, shown) in &mut status.unclean {
             for (id, Instance { level, fingerprint, .. }) in self.last_seen.get(node).into_iter().flatten() {
                 let may_be_active = [&status.awaiting_fencing, &status.unaccounted]
@@ -64,7 +74,18 @@ impl PolledStatus {
         }
     }
 
-    fn update(&mut self, Status { mut reports, obstacles, detached, .. }: Status) {
+    fn update(
+        &mut self,
+        Status { mut reports, obstacles, detached, silent, unclean, superseded, .. }: Status,
+    ) {
+        self.unconfirmed = superseded;
+        for (node, report) in silent.into_iter().chain(unclean) {
+            let active = report.iter().filter(|(_, instance)| instance.level > Level::Stopped);
+            self.unconfirmed
+                .entry(node)
+                .or_default()
+                .extend(active.map(|(id, _)| primitive_id(id).to_owned()));
+        }
         self.own = reports.remove(&self.own_name).unwrap_or_default();
         (self.others, self.obstacles, self.detached) = (reports, obstacles, detached);
     }
@@ -91,6 +112,11 @@ impl PolledStatus {
     fn detached_places(&self, id: &str) -> impl Iterator<Item = String> {
         let detached = self.detached.iter().filter(move |(_, ids)| ids.contains(id));
         detached.map(|(node, _)| format!("left running on {node}"))
+    }
+
+    fn unconfirmed_places(&self, id: &str) -> impl Iterator<Item = String> {
+        let unconfirmed = self.unconfirmed.iter().filter(move |(_, ids)| ids.contains(id));
+        unconfirmed.map(|(node, _)| format!("possibly still on {node}"))
     }
 
     /// A subject for a primitive that is no longer configured, if it may be active and is not being stopped.
@@ -127,10 +153,20 @@ impl PolledStatus {
 impl ResourceService {
     /// A subject for each primitive. It waits only briefly for the coordinator.
     pub fn report(&self) -> Vec<Subject> {
-        if let Reply::Status(status) = self.forward(Request::Status, REFRESH_TIMEOUT) {
+        if let Reply::Status(mut status) = self.forward(Request::Status, REFRESH_TIMEOUT) {
+            self.complete_status(&mut status);
             self.state().polled.update(*status);
         }
         self.state().subjects()
+    }
+
+    /// Adds what only this node knows to a status.
+    pub(super) fn complete_status(&self, status: &mut Status) {
+        let members = self.node.membership().members;
+        let mut state = self.state();
+        state.polled.complete(status, |node| members.contains_key(node));
+        // A coordinator of release 0.1.0 does not pass attributes on.
+        status.attributes.insert(self.node.own_name().to_owned(), state.executor.attributes());
     }
 
     pub(super) fn publish(&self, state: &State) {
@@ -207,6 +243,9 @@ impl State {
             subject.set(word, nodes.join(" "));
         }
         places.extend(self.polled.detached_places(id));
+        if places.is_empty() {
+            places.extend(self.polled.unconfirmed_places(id));
+        }
         if !places.is_empty() {
             subject.state = places.join(", ");
         }

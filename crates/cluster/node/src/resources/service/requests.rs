@@ -25,10 +25,7 @@ impl ResourceService {
             request => self.forward(request, REPLY_TIMEOUT),
         };
         if let Reply::Status(status) = &mut reply {
-            let mut state = self.state();
-            state.polled.complete(status);
-            // A coordinator of release 0.1.0 does not pass attributes on.
-            status.attributes.insert(own_name.to_owned(), state.executor.attributes());
+            self.complete_status(status);
         }
         reply
     }
