@@ -96,7 +96,7 @@ fn examine_root(root: &Root, is_local: bool, takeover_on: Option<&Host>, report:
         if let Some(settings) = checks::daemon::check(&system, root, report) {
             takeover::check_cluster_files(&system, &settings, lacks, report);
         }
-        checks::sbd::check(&system, root, lacks, report);
+        checks::sbd::check(&system, root, is_local, lacks, report);
     });
     // Without a takeover, a copy of another server's files says nothing about this host's programs.
     let local = Host::local();

@@ -23,7 +23,7 @@ codes! {
         "install the program, or correct its name";
     HostUnfit "host-unfit" Error "This host lacks something that Lockstep needs"
         "Reported with `--takeover`: the kernel is too old, FUSE or loop devices are missing, or the cluster's key or \
-         watchdog is."
+         watchdog is. A missing SBD disk is also reported without that option."
         "provide what the finding names";
     DrbdVersion9 "drbd-version-9" Warning "The DRBD configuration is written for DRBD 9"
         "Reported with `--takeover`. Lockstep reads this syntax, but has the meta-data and the protocol of DRBD 8.4, and no \

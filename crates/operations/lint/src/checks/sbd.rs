@@ -23,8 +23,15 @@ pub fn watchdog_timeout(system: &System) -> Option<&Value> {
     timeout.filter(|timeout| cluster_cib::duration(&timeout.text).is_none_or(|own| !own.is_zero()))
 }
 
-/// `lacks` tells whether a device is missing on the host that is to be taken over.
-pub fn check(system: &System, root: &Root, lacks: impl Fn(&Path) -> bool, report: &mut Report) {
+/// `lacks` tells whether a device is missing on the host that is to be taken over. With `is_local`, `root` is this
+/// host's own.
+pub fn check(
+    system: &System,
+    root: &Root,
+    is_local: bool,
+    lacks: impl Fn(&Path) -> bool,
+    report: &mut Report,
+) {
     let devices = system.cib.iter().flat_map(|cib| &cib.primitives);
     let disk_device =
         devices.into_iter().find(|own| own.class == "stonith" && DISK_AGENTS.contains(&&*own.agent));
@@ -50,12 +57,17 @@ pub fn check(system: &System, root: &Root, lacks: impl Fn(&Path) -> bool, report
             return;
         }
     };
-    let needed = settings.watchdog().into_iter().chain(settings.devices.iter().map(PathBuf::as_path));
-    for device in needed.filter(|device| lacks(device)) {
+    let mut missing = |device: &Path, advice: &str| {
         let reason = format!("this host has no {}, which sbd uses", device.display());
-        report
-            .add(Code::HostUnfit, &file, reason)
-            .mend("load the watchdog's driver, or correct SBD_WATCHDOG_DEV");
+        report.add(Code::HostUnfit, &file, reason).mend(advice);
+    };
+    if let Some(watchdog) = settings.watchdog()
+        && lacks(watchdog)
+    {
+        missing(watchdog, "load the watchdog's driver, or correct SBD_WATCHDOG_DEV");
+    }
+    for disk in settings.devices.iter().filter(|disk| lacks(disk) || is_local && !disk.exists()) {
+        missing(disk, "attach the disk, or correct SBD_DEVICE");
     }
     let mut fault = |at: &Location, reason: &str, advice: &str| {
         report.add(Code::FencingSbd, at, reason).mend(advice);
