@@ -61,6 +61,28 @@ impl Cib {
 }
 
 #[test]
+fn a_groups_setting_overrides_a_members_template_but_no_rule() {
+    let cib = Cib::new();
+    let opposite = "maintenance=false is-managed=true target-role=Started";
+    let text = format!("rsc_template t {ADDRESS} meta {opposite}\nprimitive x @t\ngroup g x");
+    cib.with_input("configure", &text);
+    let ruled =
+        format!("primitive y systemd:y meta 2: rule date gt 2001-01-01 {opposite} meta 1: priority=1");
+    cib.with_input("configure", &ruled);
+    for (command, setting) in [
+        ("maintenance ID on", "maintenance=true"),
+        ("unmanage ID", "is-managed=false"),
+        ("stop ID", "target-role=Stopped"),
+    ] {
+        cib.run(&format!("resource {}", command.replace("ID", "g")));
+        assert!(cib.shown("x").contains(setting), "{}", cib.shown("x"));
+        cib.refuses(&format!("resource {}", command.replace("ID", "y")), "", "a rule in the meta-attributes");
+    }
+    let warning = cib.output("resource manage g", "", "false").stderr;
+    assert!(String::from_utf8(warning).unwrap().contains("`x` stays unmanaged"));
+}
+
+#[test]
 fn a_file_that_cannot_grow_keeps_its_cib() {
     let cib = Cib::new();
     let before = cib.run("configure show");

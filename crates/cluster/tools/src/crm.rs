@@ -11,6 +11,7 @@ mod shell;
 mod spelling;
 mod starting;
 mod stopping;
+mod switches;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -9,6 +9,7 @@ use cluster_model::Role;
 use super::arguments::{Access, Attribute, Options, Relocation, Resource, Scope};
 use super::starting::Goal;
 use super::stopping::Stop;
+use super::switches::Switch;
 use super::{adjust, delegate, spelling};
 use crate::display::Snapshot;
 use crate::restarting::{self, FormerRoles, Restoration};
@@ -18,29 +19,26 @@ pub fn run(command: &Resource, options: Options) -> CommandResult {
     let target = |ids: &[String], role: &str| {
         adjust(targets(ids)?.into_iter().map(|id| Adjustment::TargetRole(id, Some(role.to_owned()))))
     };
-    let manage = |ids: &[String], is_managed: bool| {
-        adjust(targets(ids)?.into_iter().map(|id| Adjustment::Managed(id, is_managed)))
-    };
     let reach = |goal: Goal<'_>, ids: &[String]| {
         if options.wait { goal.complete(&untagged(&manager::query()?, ids)?) } else { Ok(()) }
     };
     match command {
         Resource::Start(named) => {
-            target(&named.ids, "Started").and_then(|()| reach(Goal::Started, &named.ids))
+            Switch::Stopped(false).set(&targets(&named.ids)?).and_then(|()| reach(Goal::Started, &named.ids))
         }
         Resource::Stop(named) if options.wait => {
             let ids = targets(&named.ids)?;
-            target(&ids, "Stopped").and_then(|()| Stop::Resources(&ids).complete())
+            Switch::Stopped(true).set(&ids).and_then(|()| Stop::Resources(&ids).complete())
         }
-        Resource::Stop(named) => target(&named.ids, "Stopped"),
+        Resource::Stop(named) => Switch::Stopped(true).set(&targets(&named.ids)?),
         Resource::Promote(named) => {
             target(&named.ids, "Master").and_then(|()| reach(Goal::Promoted, &named.ids))
         }
         Resource::Demote(named) => {
             target(&named.ids, "Slave").and_then(|()| reach(Goal::Demoted, &named.ids))
         }
-        Resource::Manage(named) => manage(&named.ids, true),
-        Resource::Unmanage(named) => manage(&named.ids, false),
+        Resource::Manage(named) => Switch::Managed(true).set(&targets(&named.ids)?),
+        Resource::Unmanage(named) => Switch::Managed(false).set(&targets(&named.ids)?),
         Resource::Restart(named) => restart(&targets(&named.ids)?, options),
         Resource::Maintenance { target, state } => set_maintenance(&target.id, cluster_cib::is_yes(state)),
         Resource::Move(relocation) => relocate(relocation, false, options.wait),
@@ -128,21 +126,7 @@ fn active_primitives(snapshot: &Snapshot, ids: &[String]) -> Vec<String> {
 }
 
 pub fn set_maintenance(id: &str, is_on: bool) -> CommandResult {
-    fn clear_members(resource: &mut Element) {
-        for member in resource.children.iter_mut().filter(|child| child.is_resource()) {
-            member.set_pair("meta_attributes", "maintenance", None);
-            clear_members(member);
-        }
-    }
-    let ids = targets(&[id.to_owned()])?;
-    Ok(manager::change(|cib| {
-        for id in &ids {
-            let resource = find_resource(cib, id)?;
-            resource.set_pair("meta_attributes", "maintenance", Some(&is_on.to_string()));
-            clear_members(resource);
-        }
-        Ok(())
-    })?)
+    Switch::Maintenance(is_on).set(&targets(&[id.to_owned()])?)
 }
 
 fn relocate(relocation: &Relocation, is_ban: bool, waits: bool) -> CommandResult {
