@@ -80,6 +80,10 @@ fn a_groups_setting_overrides_a_members_template_but_no_rule() {
     }
     let warning = cib.output("resource manage g", "", "false").stderr;
     assert!(String::from_utf8(warning).unwrap().contains("`x` stays unmanaged"));
+
+    cib.with_input("configure", "primitive z systemd:z\nmodgroup g add z");
+    cib.run("configure modgroup g remove z");
+    assert!(cib.shown("z").contains("maintenance=true"), "{}", cib.shown("z"));
 }
 
 #[test]

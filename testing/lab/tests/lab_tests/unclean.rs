@@ -361,6 +361,14 @@ fn no_tool_takes_a_mount_from_under_its_service() {
             "crm configure <<END\nmodgroup site remove fs\nlocation away fs inf: b\nEND".to_owned(),
             "`fs` would stop or move under `db`",
         ),
+        (
+            "crm configure <<END\nmodgroup site remove fs\nlocation away fs inf: b\nlocation off db -inf: a\nEND".to_owned(),
+            "`fs` would stop or move under `db`",
+        ),
+        (
+            "crm configure <<END\nmodgroup site remove fs\nlocation here fs inf: a\nlocation off db -inf: a\nEND".to_owned(),
+            "away from the data in `fs`",
+        ),
     ] {
         let refusal = lab.expect_status("a", &format!("({command}\n) || exit 1"), 1);
         assert!(refusal.contains(objection), "{command}: {refusal}");
@@ -445,6 +453,13 @@ esac";
     lab.inside("a", "crm -w resource move roles b && crm -w resource ban db b");
     lab.inside("a", "crm -w configure colocation tied inf: roles:Promoted db");
     assert!(lab.expect_status("a", "crm -w resource move roles b", 1).contains("role is not promoted on b"));
+    lab.inside("a", "crm -w configure order after Mandatory: roles:promote db:start");
+    for (setting, objection) in
+        [("promotable false", "under `db`"), ("globally-unique true", "rename its instances")]
+    {
+        let refusal = lab.expect_status("a", &format!("crm resource meta roles set {setting} || exit 1"), 1);
+        assert!(refusal.contains(objection), "{refusal}");
+    }
     lab.inside("a", "crm -w resource clear roles && crm -w resource unmanage roles");
     assert!(lab.expect_status("a", "crm -w resource demote roles", 1).contains("role is not demoted"));
     lab.inside("a", "crm resource manage roles && crm -w resource demote roles");

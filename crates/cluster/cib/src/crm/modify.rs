@@ -126,6 +126,15 @@ pub fn remove_member(cib: &mut Element, id: &str, member: &str) -> Result<(), Ed
     if role.is_some_and(|role| role.eq_ignore_ascii_case("Stopped")) {
         primitive.set_pair("meta_attributes", "target-role", Some("Stopped"));
     }
+    // Nor does the cluster begin to act on a member that the group has kept from it.
+    for (name, exempting) in [("maintenance", true), ("is-managed", false)] {
+        if let Some(value) = group.pair("meta_attributes", name)
+            && crate::is_yes(value) == exempting
+            && primitive.pair("meta_attributes", name).is_none()
+        {
+            primitive.set_pair("meta_attributes", name, Some(value));
+        }
+    }
     resources.children.push(primitive);
     Ok(())
 }

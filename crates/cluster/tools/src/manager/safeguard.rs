@@ -9,8 +9,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use cluster_cib::Element;
-use cluster_model::{Agent, Attributes, Configuration, Primitive, evaluate};
-use cluster_scheduler::{ActionKind, schedule};
+use cluster_model::{Agent, Attributes, CloneSet, Configuration, Primitive, evaluate};
+use cluster_scheduler::{ActionKind, AgentAction, schedule};
 use jiff::ZonedDateTime;
 
 use crate::daemon::RequestError;
@@ -44,6 +44,10 @@ fn are_twins(one: &Primitive, other: &Primitive) -> bool {
     one.id != other.id && subject_of(one).is_some_and(|subject| subject_of(other) == Some(subject))
 }
 
+fn clone_around<'a>(configuration: &'a Configuration, id: &str) -> Option<&'a CloneSet> {
+    configuration.locate(id)?.0.as_clone()
+}
+
 /// The cluster's state, and the configuration that is to replace its own.
 struct Proposal<'a> {
     snapshot: &'a Snapshot,
@@ -57,7 +61,10 @@ impl Proposal<'_> {
 
     /// The running dependents of `id` that the new configuration keeps, and that no longer depend on it there.
     fn released_dependents(&self, id: &str) -> Vec<&str> {
-        let kept = self.new.dependents(id);
+        let is_promotable = clone_around(&self.new, id).is_some_and(|clone| clone.is_promotable);
+        let mut kept = self.new.dependents(id);
+        // An order after a promotion has no effect unless the resource is promotable.
+        kept.retain(|dependent| is_promotable || !dependent.needs_promotion);
         let former =
             self.snapshot.configuration().dependents(id).into_iter().map(|it| it.primitive.id.as_str());
         former
@@ -104,25 +111,53 @@ impl Proposal<'_> {
                 twin.id
             ));
         }
-        let released = self.released_dependents(id);
-        let stopped = if released.is_empty() { Vec::new() } else { self.planned_stops() };
-        let is_stopped = |id: &str| stopped.iter().any(|own| own == id);
-        let dependent = released.into_iter().find(|dependent| is_stopped(id) && !is_stopped(dependent))?;
-        Some(format!("`{id}` would stop or move under `{dependent}`, which depends on it now: stop it first"))
+        let is_unique_in =
+            |configuration| clone_around(configuration, id).is_some_and(|clone| clone.is_unique);
+        if is_unique_in(self.snapshot.configuration()) != is_unique_in(&self.new) {
+            return Some(format!(
+                "`{id}` is running, and globally-unique would rename its instances: stop it first"
+            ));
+        }
+        self.objection_to_releasing(kept)
     }
 
-    /// The primitives that the cluster would stop or demote at once.
-    fn planned_stops(&self) -> Vec<String> {
+    /// Once a dependency has ended, nothing orders the two stops, or keeps the dependent beside its file system.
+    fn objection_to_releasing(&self, kept: &Primitive) -> Option<String> {
+        let id = &kept.id;
+        let released = self.released_dependents(id);
+        let first = released.first()?;
+        let plan = self.planned_calls();
+        if plan.iter().any(|call| call.resource == *id && ["stop", "demote"].contains(&call.action.as_str()))
+        {
+            return Some(format!(
+                "`{id}` would stop or move under `{first}`, which depends on it now: stop it first"
+            ));
+        }
+        let instances = self.snapshot.instances(id);
+        let is_away = |node: &String| instances.iter().all(|instance| !instance.running_on.contains(node));
+        let moves_away = |call: &&AgentAction| {
+            call.action == "start" && released.contains(&call.resource.as_str()) && is_away(&call.node)
+        };
+        if kept.agent.name == "Filesystem"
+            && let Some(AgentAction { resource, node, .. }) = plan.iter().find(moves_away)
+        {
+            return Some(format!(
+                "`{resource}` would move to {node}, away from the data in `{id}`: stop it first"
+            ));
+        }
+        None
+    }
+
+    /// The calls of agents that the cluster would make at once.
+    fn planned_calls(&self) -> Vec<AgentAction> {
         let Some(daemon) = self.snapshot.daemon() else { return Vec::new() };
         let (configuration, status) = daemon.scheduler_input(&self.new);
         let actions = schedule(&configuration, &status, jiff::Timestamp::now().as_second()).actions;
-        let stop_of = |kind: ActionKind| match kind {
-            ActionKind::Agent(call) if ["stop", "demote"].contains(&call.action.as_str()) => {
-                Some(call.resource)
-            }
+        let call_of = |kind: ActionKind| match kind {
+            ActionKind::Agent(call) => Some(call),
             _ => None,
         };
-        actions.into_iter().filter_map(|action| stop_of(action.kind)).collect()
+        actions.into_iter().filter_map(|action| call_of(action.kind)).collect()
     }
 }
 
