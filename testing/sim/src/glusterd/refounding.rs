@@ -31,6 +31,25 @@ pub fn play(world: &mut World) {
     for at in others {
         world.require(0, Request::Probe { host: machine::name(at) });
     }
+    move_given_up_bricks_aside(world);
+}
+
+/// A bypassed brick stays stopped if it has changes that were given up, until its directory is replaced.
+fn move_given_up_bricks_aside(world: &mut World) {
+    let pool = world.site.pool();
+    for volume in &pool.volumes {
+        for brick in &volume.bricks {
+            if pool.bypasses.iter().any(|bypass| bypass.is_of(volume, brick)) && !world.site.is_running(brick)
+            {
+                let name = format!("given-up-{}", world.next_serial());
+                let aside = world.site.machine(locate(&brick.host), |machine| machine.root.join(name));
+                world.check(world.holdings.audit(&world.site, &pool));
+                std::fs::rename(&brick.path, aside).expect("the disk is mounted");
+                world.holdings.record(&world.site, &pool);
+                world.needs_repair = true;
+            }
+        }
+    }
 }
 
 fn replace_a_lost_brick(world: &mut World, volume: &Volume) {
