@@ -87,6 +87,16 @@ fn a_groups_setting_overrides_a_members_template_but_no_rule() {
 }
 
 #[test]
+fn an_incomplete_redefinition_is_refused() {
+    let cib = Cib::new();
+    cib.run(&format!("configure primitive x {ADDRESS}"));
+    cib.refuses("configure primitive x ocf:lockstep:IPaddr2", "", "requires the parameter `ip`");
+    for line in ["configure", "configure load update -"] {
+        cib.refuses(line, &format!("primitive x {ADDRESS} \\\n"), "may be cut off");
+    }
+}
+
+#[test]
 fn a_file_that_cannot_grow_keeps_its_cib() {
     let cib = Cib::new();
     let before = cib.run("configure show");

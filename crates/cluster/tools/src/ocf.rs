@@ -103,7 +103,8 @@ fn run(agent: &Agent, action: &str) -> ExitCode {
         agent.parameters.iter().find(|(name, is_required, _)| *is_required && parameter(name).is_none());
     let code = if let Some((name, ..)) = missing {
         eprintln!("{}: the parameter {name} is missing", agent.name);
-        ARGS
+        // Such a definition cannot have started anything, and a failed stop would get the node fenced.
+        if action == "stop" { SUCCESS } else { ARGS }
     } else {
         let monitored = || (agent.monitor)().map(|is_running| if is_running { SUCCESS } else { NOT_RUNNING });
         let done = match action {

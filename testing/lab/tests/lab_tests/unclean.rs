@@ -366,8 +366,8 @@ fn no_tool_takes_a_mount_from_under_its_service() {
             "`fs` would stop or move under `db`",
         ),
         (
-            "crm configure <<END\nmodgroup site remove fs\nlocation here fs inf: a\nlocation off db -inf: a\nEND".to_owned(),
-            "away from the data in `fs`",
+            "crm configure <<END\nmodgroup site remove fs\nlocation here fs inf: a\nlocation off db inf: b\nEND".to_owned(),
+            "`db` would start on b without depending on the data in `fs`",
         ),
     ] {
         let refusal = lab.expect_status("a", &format!("({command}\n) || exit 1"), 1);
@@ -375,6 +375,14 @@ fn no_tool_takes_a_mount_from_under_its_service() {
     }
     lab.inside("a", "echo kept > /run/saved && ! crm configure save type:primitve /run/saved");
     assert_eq!(lab.inside("a", "test -e /srv/file && cat /run/saved"), "kept\n");
+
+    // The stopped `db` is all that ties `app` to the mount.
+    let app =
+        format!("primitive app {SLEEPER}\ncolocation beside inf: app db\norder after Mandatory: db app");
+    lab.inside("a", &format!("crm -w configure <<END\n{app}\nEND"));
+    lab.inside("a", "crm -w resource stop db");
+    assert!(lab.expect_status("a", "crm configure delete db", 1).contains("`app` would start on"));
+    lab.inside("a", "crm -w resource stop app && crm configure delete db");
 }
 
 #[test]

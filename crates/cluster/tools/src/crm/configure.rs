@@ -34,13 +34,7 @@ pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
         Configure::Edit(selection) => return edit(shell, &selection.words),
         Configure::Load { method, file } => {
             let bytes = read_file(file)?;
-            if *method != Method::Update && !shell.options().force && bytes.trim_ascii_end().ends_with(b"\\")
-            {
-                return Err(format!(
-                    "{file} ends with a backslash, so it may be cut off; complete or remove its last line"
-                )
-                .into());
-            }
+            refuse_if_cut_off(shell, file, &bytes)?;
             let statements = parse(file, &bytes)?;
             if statements.is_empty() {
                 if *method != Method::Update && !shell.options().force {
@@ -219,6 +213,16 @@ fn render(cib: &Element, words: &[String]) -> CommandResult<String> {
     }
 }
 
+/// A statement replaces its object, so one that is cut off would remove the rest of its definition.
+pub fn refuse_if_cut_off(shell: &Shell, name: &str, text: &[u8]) -> CommandResult {
+    if !shell.options().force && text.trim_ascii_end().ends_with(b"\\") {
+        let why =
+            format!("{name} ends with a backslash, so it may be cut off; complete or remove its last line");
+        return Err(why.into());
+    }
+    Ok(())
+}
+
 fn save(cib: &Element, words: &[String]) -> CommandResult {
     let (file, selection) = words.split_last().ok_or("`save` needs a file")?;
     let (_, selectors) = selectors(selection);
@@ -253,7 +257,8 @@ fn edit(shell: &mut Shell, words: &[String]) -> CommandResult {
     if after == before.as_bytes() {
         return Ok(());
     }
-    let statements = parse("the edited text", &after);
+    let statements =
+        refuse_if_cut_off(shell, "the edited text", &after).and_then(|()| parse("the edited text", &after));
     // An editor leaves an empty file on a full disk too.
     if selectors.is_empty() && statements.as_ref().is_ok_and(Vec::is_empty) && !shell.options().force {
         return Err("the edited text defines nothing; to remove everything, use `crm configure erase`".into());

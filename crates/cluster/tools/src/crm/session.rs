@@ -46,7 +46,9 @@ pub fn run(shell: Shell, level: Option<&'static str>, file: Option<&str>) -> Com
         session.converse()?;
     } else {
         let name = file.filter(|name| *name != "-").unwrap_or("standard input");
-        session.execute(name, conf::decode(&read_file(file.unwrap_or("-"))?))?;
+        let text = conf::decode(&read_file(file.unwrap_or("-"))?);
+        super::configure::refuse_if_cut_off(&session.shell, name, text.as_bytes())?;
+        session.execute(name, text)?;
     }
     if is_configuration && session.shell.options().i_accept_data_loss {
         session.shell.stage(Edit::Define(Vec::new()));

@@ -24,12 +24,28 @@ pub fn check(before: &Element, after: &Element, is_forced: bool) -> Result<Vec<S
     let old = usages(before);
     let (mut refusals, mut warnings) = (Vec::new(), Vec::new());
     for (id, usage) in usages(after) {
+        if let Some(mistake) = old.get(id).and_then(|old| lost_parameter(&usage, old)) {
+            let list = if is_forced { &mut warnings } else { &mut refusals };
+            list.push(format!("{id}: {mistake}, and the new definition replaces the one that has it"));
+        }
         if let Some(mistake) = new_mistake(usage, old.get(id)) {
             let list = if mistake.is_misspelling() && !is_forced { &mut refusals } else { &mut warnings };
             list.push(format!("{id}: {mistake}"));
         }
     }
     if refusals.is_empty() { Ok(warnings) } else { Err(Misspellings(refusals)) }
+}
+
+/// The required parameter that a redefinition leaves out. The resource would stop, and fail to start on every node.
+fn lost_parameter(usage: &Usage, old: &Usage) -> Option<Mistake> {
+    let has_lost_any = old.parameters.keys().any(|name| !usage.parameters.contains_key(name));
+    if usage.agent != old.agent || !usage.is_complete || !has_lost_any {
+        return None;
+    }
+    let is_missing = |mistake: &Mistake| matches!(mistake, Mistake::MissingParameter { .. });
+    let missing_in =
+        |usage: &Usage| cluster_agents::check(&usage.agent, &usage.parameters).err().filter(is_missing);
+    if missing_in(old).is_some() { None } else { missing_in(usage) }
 }
 
 fn new_mistake(mut usage: Usage, old: Option<&Usage>) -> Option<Mistake> {

@@ -4,6 +4,7 @@
 //! The cluster stops a primitive whose id disappears, and no longer knows what depended on it. Another one for the same
 //! mount, address or service is probed before that stop, so it even counts as running afterwards.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -42,6 +43,21 @@ fn subject_of(primitive: &Primitive) -> Option<(&'static str, String)> {
 
 fn are_twins(one: &Primitive, other: &Primitive) -> bool {
     one.id != other.id && subject_of(one).is_some_and(|subject| subject_of(other) == Some(subject))
+}
+
+fn is_mount(primitive: &Primitive) -> bool {
+    primitive.agent.name == "Filesystem"
+}
+
+/// The primitives that start only after `id`, directly or through others.
+fn all_dependents<'a>(configuration: &'a Configuration, id: &'a str) -> BTreeSet<&'a str> {
+    let mut found = BTreeSet::new();
+    let mut unvisited = vec![id];
+    while let Some(next) = unvisited.pop() {
+        let dependents = configuration.dependents(next).into_iter().map(|it| it.primitive.id.as_str());
+        unvisited.extend(dependents.filter(|dependent| found.insert(*dependent)));
+    }
+    found
 }
 
 fn clone_around<'a>(configuration: &'a Configuration, id: &str) -> Option<&'a CloneSet> {
@@ -121,31 +137,39 @@ impl Proposal<'_> {
         self.objection_to_releasing(kept)
     }
 
-    /// Once a dependency has ended, nothing orders the two stops, or keeps the dependent beside its file system.
+    /// Once a dependency has ended, nothing orders the two stops.
     fn objection_to_releasing(&self, kept: &Primitive) -> Option<String> {
         let id = &kept.id;
         let released = self.released_dependents(id);
         let first = released.first()?;
-        let plan = self.planned_calls();
-        if plan.iter().any(|call| call.resource == *id && ["stop", "demote"].contains(&call.action.as_str()))
-        {
-            return Some(format!(
-                "`{id}` would stop or move under `{first}`, which depends on it now: stop it first"
-            ));
+        let is_stop =
+            |call: &AgentAction| call.resource == *id && ["stop", "demote"].contains(&call.action.as_str());
+        let objection =
+            || format!("`{id}` would stop or move under `{first}`, which depends on it now: stop it first");
+        self.planned_calls().iter().any(is_stop).then(objection)
+    }
+
+    /// A service that starts once nothing ties it to its file system may write to a bare mount point.
+    fn objection_to_abandoning(&self, mount: &Primitive) -> Option<String> {
+        if !is_mount(mount) {
+            return None;
         }
-        let instances = self.snapshot.instances(id);
-        let is_away = |node: &String| instances.iter().all(|instance| !instance.running_on.contains(node));
-        let moves_away = |call: &&AgentAction| {
-            call.action == "start" && released.contains(&call.resource.as_str()) && is_away(&call.node)
-        };
-        if kept.agent.name == "Filesystem"
-            && let Some(AgentAction { resource, node, .. }) = plan.iter().find(moves_away)
-        {
-            return Some(format!(
-                "`{resource}` would move to {node}, away from the data in `{id}`: stop it first"
-            ));
+        let successors = self
+            .new
+            .primitives()
+            .filter(|new| is_mount(new) && (new.id == mount.id || are_twins(mount, new)));
+        let kept: BTreeSet<&str> = successors.flat_map(|new| all_dependents(&self.new, &new.id)).collect();
+        let released = &all_dependents(self.snapshot.configuration(), &mount.id) - &kept;
+        if !released.iter().any(|id| self.new.primitive(id).is_some()) {
+            return None;
         }
-        None
+        let is_start =
+            |call: &AgentAction| call.action == "start" && released.contains(call.resource.as_str());
+        let AgentAction { resource, node, .. } = self.planned_calls().into_iter().find(is_start)?;
+        Some(format!(
+            "`{resource}` would start on {node} without depending on the data in `{}`: give it new constraints, or stop it first",
+            mount.id
+        ))
     }
 
     /// The calls of agents that the cluster would make at once.
@@ -171,9 +195,12 @@ pub fn check_safety(snapshot: &Snapshot, after: &Element) -> Result<(), RequestE
     }
     let proposal = Proposal { snapshot, new: cluster_cib::read(after, &ZonedDateTime::now()).configuration };
     let mut primitives = snapshot.configuration().primitives().filter(|own| !own.is_fence_device());
-    let objection = primitives.find_map(|primitive| match proposal.new.primitive(&primitive.id) {
-        Some(_) => proposal.objection_to_keeping(primitive),
-        None => proposal.objection_to_removing(primitive),
+    let objection = primitives.find_map(|primitive| {
+        let own = match proposal.new.primitive(&primitive.id) {
+            Some(_) => proposal.objection_to_keeping(primitive),
+            None => proposal.objection_to_removing(primitive),
+        };
+        own.or_else(|| proposal.objection_to_abandoning(primitive))
     });
     objection.map_or(Ok(()), |why| Err(RequestError::Unsafe(why)))
 }
