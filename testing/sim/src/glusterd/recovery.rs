@@ -115,16 +115,18 @@ fn has_volume_id(volume: &Volume, brick: &Brick) -> bool {
     replicas::volume_id(Path::new(&brick.path)) == Some(volume.id)
 }
 
-/// Whether a set has only empty disks, and bricks that were still to be filled from them.
+/// Whether a set has only empty disks, and bricks that were still to be filled or healed from them.
 fn has_lost_a_set(world: &World) -> bool {
+    let is_empty = |brick: &Brick| !replicas::is_filled(&world.site, brick);
+    let has_no_source = |volume: &Volume, set: &[Brick]| {
+        let data = replicas::data_bricks(volume, set);
+        data.iter().any(is_empty)
+            && data.iter().all(|brick| is_empty(brick) || replicas::is_blamed_by_arbiter(volume, set, brick))
+    };
     let is_lost = |volume: &Volume| {
         volume.is_redundant()
-            && volume.sets().any(|set| {
-                replicas::data_bricks(volume, set)
-                    .iter()
-                    .all(|brick| !replicas::is_filled(&world.site, brick))
-            })
             && volume.state != VolumeState::Created
+            && volume.sets().any(|set| has_no_source(volume, set))
     };
     world.site.pool().volumes.iter().any(is_lost)
 }

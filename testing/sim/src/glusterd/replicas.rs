@@ -64,6 +64,11 @@ pub fn is_filled(site: &Site, brick: &Brick) -> bool {
     Path::new(&brick.path).join(handle(&ROOT)).is_symlink() && !blames(brick, brick)
 }
 
+/// Whether the set's arbiter knows that the data brick is stale.
+pub fn is_blamed_by_arbiter(volume: &Volume, set: &[Brick], brick: &Brick) -> bool {
+    volume.geometry.has_arbiter() && set.last().is_some_and(|arbiter| blames(arbiter, brick))
+}
+
 /// Whether all bricks of a volume serve, and none blames another.
 pub fn is_healed(site: &Site, volume: &Volume) -> bool {
     let is_clean = |set: &[Brick]| set.iter().all(|witness| set.iter().all(|other| !blames(witness, other)));
