@@ -97,6 +97,16 @@ fn an_incomplete_redefinition_is_refused() {
 }
 
 #[test]
+fn a_service_that_has_yet_to_start_is_known_to_need_fencing() {
+    let cib = Cib::new();
+    cib.run("configure primitive web systemd:web");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_lockstep"));
+    command.args(["cluster", "explain", "--if-lost", "b"]).env("CIB_file", cib.0.path());
+    let text = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    assert!(text.contains("must be fenced before the takeover of web"), "{text}");
+}
+
+#[test]
 fn a_file_that_cannot_grow_keeps_its_cib() {
     let cib = Cib::new();
     let before = cib.run("configure show");

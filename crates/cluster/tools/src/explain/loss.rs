@@ -54,10 +54,16 @@ pub fn explain(
     if outcome.is_empty() {
         outcome += "  * No resource is affected.\n";
     }
+    // A primitive that has only just been added is not running yet, and may be about to start there.
+    let is_inactive =
+        |primitive: &Primitive| cluster.instances(primitive).iter().all(|own| own.running_on.is_empty());
     let taken_over: Vec<&Primitive> = subject
         .iter()
         .copied()
-        .filter(|own| was_there(own) && after.places(cluster, own).iter().any(|(.., is_new)| *is_new))
+        .filter(|own| {
+            (was_there(own) || is_inactive(own))
+                && after.places(cluster, own).iter().any(|(.., is_new)| *is_new)
+        })
         .collect();
     let mut paragraphs = vec![
         format!("If {lost} were lost:\n{outcome}"),
