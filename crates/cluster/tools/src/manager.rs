@@ -4,6 +4,7 @@
 mod cib_file;
 mod safeguard;
 mod status_change;
+mod ties;
 
 use std::time::{Duration, Instant};
 

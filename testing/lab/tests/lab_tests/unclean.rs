@@ -352,6 +352,8 @@ fn no_tool_takes_a_mount_from_under_its_service() {
         ("cibadmin --empty > /run/empty.xml; cibadmin --replace -x /run/empty.xml".to_owned(), "repeat it with --force"),
         ("crm_shadow -b -e none && crm_shadow -C none -f".to_owned(), "the shadow has no resources"),
         ("crm configure show | head -n 1 | sed 's/$/ \\\\/' | crm configure load replace -".to_owned(), "may be cut off"),
+        ("crm configure show type:node | crm configure load replace -".to_owned(), "has no resources"),
+        ("crm resource meta site set collocated false".to_owned(), "without the data in `fs`"),
         (format!("crm configure primitive data {mount}"), "`data` would control the same thing"),
         (
             "crm configure primitive data ocf:lockstep:Filesystem params device=x directory=/srv/ fstype=tmpfs".to_owned(),
@@ -367,7 +369,7 @@ fn no_tool_takes_a_mount_from_under_its_service() {
         ),
         (
             "crm configure <<END\nmodgroup site remove fs\nlocation here fs inf: a\nlocation off db inf: b\nEND".to_owned(),
-            "`db` would start on b without depending on the data in `fs`",
+            "`db` could then run on a node without the data in `fs`",
         ),
     ] {
         let refusal = lab.expect_status("a", &format!("({command}\n) || exit 1"), 1);
@@ -381,7 +383,7 @@ fn no_tool_takes_a_mount_from_under_its_service() {
         format!("primitive app {SLEEPER}\ncolocation beside inf: app db\norder after Mandatory: db app");
     lab.inside("a", &format!("crm -w configure <<END\n{app}\nEND"));
     lab.inside("a", "crm -w resource stop db");
-    assert!(lab.expect_status("a", "crm configure delete db", 1).contains("`app` would start on"));
+    assert!(lab.expect_status("a", "crm configure delete db", 1).contains("`app` could then run"));
     lab.inside("a", "crm -w resource stop app && crm configure delete db");
 }
 

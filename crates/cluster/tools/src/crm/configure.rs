@@ -45,7 +45,13 @@ pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
                 }
                 eprintln!("WARNING: {file} defines nothing");
             }
-            if *method == Method::Update { Edit::Update(statements) } else { Edit::Replace(statements) }
+            if *method == Method::Update {
+                Edit::Update(statements)
+            } else {
+                let edit = Edit::Replace(statements);
+                refuse_if_erasing(shell, &edit, file)?;
+                edit
+            }
         }
         Configure::Delete { ids, force } => {
             if !force && !shell.options().force {
@@ -223,6 +229,19 @@ pub fn refuse_if_cut_off(shell: &Shell, name: &str, text: &[u8]) -> CommandResul
     Ok(())
 }
 
+/// A text for the whole configuration that has no resources is more likely cut off, or meant as an update.
+fn refuse_if_erasing(shell: &Shell, edit: &Edit, name: &str) -> CommandResult {
+    if shell.options().force || manager::file().is_some() {
+        return Ok(());
+    }
+    let mut cib = shell.preview()?;
+    edit.apply(&mut cib)?;
+    if manager::erases_running_resources(&cib)? {
+        return Err(format!("{name} has no resources, and the cluster runs some: stop them first").into());
+    }
+    Ok(())
+}
+
 fn save(cib: &Element, words: &[String]) -> CommandResult {
     let (file, selection) = words.split_last().ok_or("`save` needs a file")?;
     let (_, selectors) = selectors(selection);
@@ -263,7 +282,14 @@ fn edit(shell: &mut Shell, words: &[String]) -> CommandResult {
     if selectors.is_empty() && statements.as_ref().is_ok_and(Vec::is_empty) && !shell.options().force {
         return Err("the edited text defines nothing; to remove everything, use `crm configure erase`".into());
     }
-    match statements.and_then(|all| Ok(Edit::revise(&cib, &crm::select(&cib, &selectors), &all)?)) {
+    let revision = statements.and_then(|all| {
+        let edit = Edit::revise(&cib, &crm::select(&cib, &selectors), &all)?;
+        if selectors.is_empty() {
+            refuse_if_erasing(shell, &edit, "the edited text")?;
+        }
+        Ok(edit)
+    });
+    match revision {
         Ok(edit) => shell.stage(edit),
         Err(why) => return Err(with_saved_text(&why, file).into()),
     }

@@ -104,7 +104,6 @@ pub fn relocate(context: &Context<'_>, output: &mut Output) -> Result<(), Failur
         context.inform(output, format!("Ignoring --promoted option: {id} is not promotable"));
     }
     let end = context.line.lifetime.as_deref().map(end_of).transpose()?;
-    end.as_ref().inspect(|end| context.inform(output, format!("Migration will take effect until: {end}")));
     let terms = Terms { resource: id, role: if is_for_promotion { "Promoted" } else { "Started" }, end };
 
     let active = context.places(id);
@@ -142,6 +141,9 @@ pub fn relocate(context: &Context<'_>, output: &mut Output) -> Result<(), Failur
         banned.inspect(|node| put(cib, &terms.ban(node)));
         Ok::<_, Failure>(())
     })?;
+    if let Some(end) = &terms.end {
+        context.inform(output, format!("Migration will take effect until: {end}"));
+    }
     if let Some(node) = banned {
         let (ban, activity) = (ban_id(id, node), if is_for_promotion { "being promoted" } else { "running" });
         context.inform(output, format!("WARNING: Creating rsc_location constraint '{ban}' with a score of -INFINITY for resource {id} on {node}."));

@@ -4,16 +4,16 @@
 //! The cluster stops a primitive whose id disappears, and no longer knows what depended on it. Another one for the same
 //! mount, address or service is probed before that stop, so it even counts as running afterwards.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use cluster_cib::Element;
-use cluster_model::{Agent, Attributes, CloneSet, Configuration, Primitive, evaluate};
+use cluster_model::{Agent, Attributes, CloneSet, Configuration, Primitive, TargetRole, evaluate};
 use cluster_scheduler::{ActionKind, AgentAction, schedule};
 use jiff::ZonedDateTime;
 
+use super::ties::Ties;
 use crate::daemon::RequestError;
 use crate::display::Snapshot;
 
@@ -43,21 +43,6 @@ fn subject_of(primitive: &Primitive) -> Option<(&'static str, String)> {
 
 fn are_twins(one: &Primitive, other: &Primitive) -> bool {
     one.id != other.id && subject_of(one).is_some_and(|subject| subject_of(other) == Some(subject))
-}
-
-fn is_mount(primitive: &Primitive) -> bool {
-    primitive.agent.name == "Filesystem"
-}
-
-/// The primitives that start only after `id`, directly or through others.
-fn all_dependents<'a>(configuration: &'a Configuration, id: &'a str) -> BTreeSet<&'a str> {
-    let mut found = BTreeSet::new();
-    let mut unvisited = vec![id];
-    while let Some(next) = unvisited.pop() {
-        let dependents = configuration.dependents(next).into_iter().map(|it| it.primitive.id.as_str());
-        unvisited.extend(dependents.filter(|dependent| found.insert(*dependent)));
-    }
-    found
 }
 
 fn clone_around<'a>(configuration: &'a Configuration, id: &str) -> Option<&'a CloneSet> {
@@ -149,27 +134,21 @@ impl Proposal<'_> {
         self.planned_calls().iter().any(is_stop).then(objection)
     }
 
-    /// A service that starts once nothing ties it to its file system may write to a bare mount point.
-    fn objection_to_abandoning(&self, mount: &Primitive) -> Option<String> {
-        if !is_mount(mount) {
-            return None;
-        }
-        let successors = self
-            .new
-            .primitives()
-            .filter(|new| is_mount(new) && (new.id == mount.id || are_twins(mount, new)));
-        let kept: BTreeSet<&str> = successors.flat_map(|new| all_dependents(&self.new, &new.id)).collect();
-        let released = &all_dependents(self.snapshot.configuration(), &mount.id) - &kept;
-        if !released.iter().any(|id| self.new.primitive(id).is_some()) {
-            return None;
-        }
-        let is_start =
-            |call: &AgentAction| call.action == "start" && released.contains(call.resource.as_str());
-        let AgentAction { resource, node, .. } = self.planned_calls().into_iter().find(is_start)?;
-        Some(format!(
-            "`{resource}` would start on {node} without depending on the data in `{}`: give it new constraints, or stop it first",
-            mount.id
-        ))
+    /// Only a service that is stopped, and is to stay so, may lose the tie to its storage.
+    fn objection_to_untying(&self) -> Option<String> {
+        let old_ties = Ties::new(self.snapshot.configuration());
+        let new_ties = Ties::new(&self.new);
+        let may_run = |new: &&Primitive| {
+            new.options.target_role != TargetRole::Stopped || self.snapshot.is_running(&new.id)
+        };
+        self.new.primitives().filter(may_run).find_map(|primitive| {
+            let storage = old_ties.storage_lost_in(&new_ties, primitive)?;
+            Some(format!(
+                "`{}` could then run on a node without the data in `{storage}`: give it new constraints in the same change, \
+                 or stop it first",
+                primitive.id
+            ))
+        })
     }
 
     /// The calls of agents that the cluster would make at once.
@@ -195,13 +174,11 @@ pub fn check_safety(snapshot: &Snapshot, after: &Element) -> Result<(), RequestE
     }
     let proposal = Proposal { snapshot, new: cluster_cib::read(after, &ZonedDateTime::now()).configuration };
     let mut primitives = snapshot.configuration().primitives().filter(|own| !own.is_fence_device());
-    let objection = primitives.find_map(|primitive| {
-        let own = match proposal.new.primitive(&primitive.id) {
-            Some(_) => proposal.objection_to_keeping(primitive),
-            None => proposal.objection_to_removing(primitive),
-        };
-        own.or_else(|| proposal.objection_to_abandoning(primitive))
+    let objection = primitives.find_map(|primitive| match proposal.new.primitive(&primitive.id) {
+        Some(_) => proposal.objection_to_keeping(primitive),
+        None => proposal.objection_to_removing(primitive),
     });
+    let objection = objection.or_else(|| proposal.objection_to_untying());
     objection.map_or(Ok(()), |why| Err(RequestError::Unsafe(why)))
 }
 
