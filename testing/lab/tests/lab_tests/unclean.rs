@@ -369,7 +369,7 @@ fn no_tool_takes_a_mount_from_under_its_service() {
         ),
         (
             "crm configure <<END\nmodgroup site remove fs\nlocation here fs inf: a\nlocation off db inf: b\nEND".to_owned(),
-            "`db` could then run on a node without the data in `fs`",
+            "`db` could then run without the data in `fs`",
         ),
     ] {
         let refusal = lab.expect_status("a", &format!("({command}\n) || exit 1"), 1);

@@ -144,7 +144,7 @@ impl Proposal<'_> {
         self.new.primitives().filter(may_run).find_map(|primitive| {
             let storage = old_ties.storage_lost_in(&new_ties, primitive)?;
             Some(format!(
-                "`{}` could then run on a node without the data in `{storage}`: give it new constraints in the same change, \
+                "`{}` could then run without the data in `{storage}`: give it new constraints in the same change, \
                  or stop it first",
                 primitive.id
             ))

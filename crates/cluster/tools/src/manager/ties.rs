@@ -1,46 +1,104 @@
-//! Which storage a primitive is bound to share a node with. A service that loses that tie may start on a node without
-//! its data, at once or at the next failover, and write to a bare mount point.
+//! Which storage a primitive is bound to share a node with, and to start after. A service that loses either tie may
+//! start without its data, at once or at the next failover, and write to a bare mount point.
 
 use std::collections::BTreeSet;
 
-use cluster_model::{Configuration, Primitive, Resource, Score};
+use cluster_model::{
+    Colocation, Configuration, ConstraintSide, Group, OrderKind, OrderedAction, Primitive, Resource, Role,
+    Score,
+};
 
 const STORAGE_AGENTS: [&str; 2] = ["Filesystem", "drbd"];
 
 /// The agents that use no storage, wherever they run.
 const ADDRESS_AGENTS: [&str; 2] = ["IPaddr", "IPaddr2"];
 
-/// The mandatory colocations between the primitives of a configuration, including those that groups imply.
+/// A primitive, and one that it follows.
+type Pair<'a> = (&'a str, &'a str);
+
+/// The mandatory constraints between the primitives of a configuration, including those that groups imply.
 pub struct Ties<'a> {
     configuration: &'a Configuration,
-    /// Each primitive with one beside which it must run.
-    pairs: Vec<(&'a str, &'a str)>,
+    colocations: Vec<Pair<'a>>,
+    orders: Vec<Pair<'a>>,
 }
 
-fn has_colocated_members(resource: &Resource) -> bool {
+fn group_in(resource: &Resource) -> Option<&Group> {
     match resource {
-        Resource::Primitive(_) => false,
-        Resource::Group(group) => group.is_colocated,
-        Resource::Clone(clone) => has_colocated_members(&clone.child),
+        Resource::Primitive(_) => None,
+        Resource::Group(group) => Some(group),
+        Resource::Clone(clone) => group_in(&clone.child),
     }
+}
+
+/// Each member with the one before it, in the groups that `applies` selects.
+fn neighbours(configuration: &Configuration, applies: fn(&Group) -> bool) -> impl Iterator<Item = Pair<'_>> {
+    let groups = configuration.resources.iter().filter_map(group_in).filter(move |group| applies(group));
+    groups.flat_map(|group| group.members.array_windows()).map(|[earlier, later]| (&*later.id, &*earlier.id))
+}
+
+/// Each primitive of the resource `follower` with each of `leader`.
+fn pairs<'a>(configuration: &'a Configuration, follower: &str, leader: &str) -> Vec<Pair<'a>> {
+    let leaders = configuration.primitives_of(leader);
+    let with_leaders = |own: &'a Primitive| leaders.iter().map(|leader| (&*own.id, &*leader.id));
+    configuration.primitives_of(follower).iter().flat_map(with_leaders).collect()
+}
+
+fn is_promotable(configuration: &Configuration, id: &str) -> bool {
+    let outermost = configuration.primitives_of(id).first().and_then(|first| configuration.locate(&first.id));
+    outermost.and_then(|(resource, _)| resource.as_clone()).is_some_and(|clone| clone.is_promotable)
+}
+
+/// Whether a colocation keeps its dependent on the node where the primary serves.
+fn binds(configuration: &Configuration, colocation: &Colocation) -> bool {
+    let Colocation { dependent, primary, score, node_attribute, .. } = colocation;
+    let has_serving_role = |side: &ConstraintSide| match is_promotable(configuration, &side.resource) {
+        true => side.role == Some(Role::Promoted),
+        false => matches!(side.role, None | Some(Role::Started)),
+    };
+    // The scheduler does not apply a mandatory colocation to a group whose members are free to part.
+    let is_scattered = |side: &ConstraintSide| {
+        let mut groups = configuration.resources.iter().filter_map(group_in);
+        groups.any(|group| group.id == side.resource && !group.is_colocated)
+    };
+    *score == Score::INFINITY
+        && node_attribute.as_deref().is_none_or(|name| name == "#uname")
+        && (has_serving_role(dependent) || matches!(dependent.role, None | Some(Role::Started)))
+        && has_serving_role(primary)
+        && !is_scattered(dependent)
+        && !is_scattered(primary)
 }
 
 impl<'a> Ties<'a> {
     pub fn new(configuration: &'a Configuration) -> Self {
-        let groups = configuration.resources.iter().filter(|resource| has_colocated_members(resource));
-        let neighbours = groups.flat_map(|group| group.primitives().array_windows());
-        let mut pairs = Vec::from_iter(neighbours.map(|[earlier, later]| (&*later.id, &*earlier.id)));
-        for colocation in configuration.colocations.iter().filter(|it| it.score == Score::INFINITY) {
-            for dependent in configuration.primitives_of(&colocation.dependent.resource) {
-                let primaries = configuration.primitives_of(&colocation.primary.resource);
-                pairs.extend(primaries.iter().map(|primary| (&*dependent.id, &*primary.id)));
+        let mut colocations = Vec::from_iter(neighbours(configuration, |group| group.is_colocated));
+        for colocation in configuration.colocations.iter().filter(|it| binds(configuration, it)) {
+            colocations.extend(pairs(
+                configuration,
+                &colocation.dependent.resource,
+                &colocation.primary.resource,
+            ));
+        }
+        let mut orders = Vec::from_iter(neighbours(configuration, |group| group.is_ordered));
+        for order in &configuration.orders {
+            if order.kind != OrderKind::Mandatory || order.then.action != OrderedAction::Start {
+                continue;
+            }
+            for first in order.first.iter() {
+                let serving = match is_promotable(configuration, &first.resource) {
+                    true => OrderedAction::Promote,
+                    false => OrderedAction::Start,
+                };
+                if first.action == serving {
+                    orders.extend(pairs(configuration, &order.then.resource, &first.resource));
+                }
             }
         }
-        Self { configuration, pairs }
+        Self { configuration, colocations, orders }
     }
 
     /// The storage that `id` reaches by repeated steps from one primitive of a pair to the other.
-    fn storage(&self, id: &'a str, steps: &[(&'a str, &'a str)]) -> BTreeSet<&'a str> {
+    fn storage(&self, id: &'a str, steps: &[Pair<'a>]) -> BTreeSet<&'a str> {
         let mut reached = BTreeSet::from([id]);
         let mut unvisited = vec![id];
         while let Some(next) = unvisited.pop() {
@@ -54,11 +112,12 @@ impl<'a> Ties<'a> {
 
     /// The storage that shares a node with `id`, whichever of the two follows the other.
     fn storage_beside(&self, id: &'a str) -> BTreeSet<&'a str> {
-        let both_ways = self.pairs.iter().flat_map(|&(one, other)| [(one, other), (other, one)]);
+        let both_ways = self.colocations.iter().flat_map(|&(one, other)| [(one, other), (other, one)]);
         self.storage(id, &Vec::from_iter(both_ways))
     }
 
-    /// Storage that `primitive` follows here, and is not tied to in `new`. `None` if it gets other storage there.
+    /// Storage that `primitive` follows here, and that it may run away from or start before in `new`. `None` if it gets
+    /// other storage there.
     pub fn storage_lost_in(&self, new: &Self, primitive: &'a Primitive) -> Option<&'a str> {
         if primitive.is_fence_device() || ADDRESS_AGENTS.contains(&primitive.agent.name.as_str()) {
             return None;
@@ -67,7 +126,11 @@ impl<'a> Ties<'a> {
         if !kept.is_subset(&self.storage_beside(&primitive.id)) {
             return None;
         }
-        self.storage(&primitive.id, &self.pairs).difference(&kept).next().copied()
+        let awaited_before = self.storage(&primitive.id, &self.orders);
+        let awaited = new.storage(&primitive.id, &new.orders);
+        self.storage(&primitive.id, &self.colocations).into_iter().find(|storage| {
+            !kept.contains(storage) || awaited_before.contains(storage) && !awaited.contains(storage)
+        })
     }
 }
 
@@ -88,27 +151,65 @@ mod tests {
         cluster_cib::read(&Element::parse(&cib).unwrap(), &jiff::ZonedDateTime::now()).configuration
     }
 
-    #[test]
-    fn a_service_keeps_its_storage_only_through_a_mandatory_colocation() {
-        let with = |dependent: &str, primary: &str, score: &str| {
-            format!(r#"<rsc_colocation id="c" rsc="{dependent}" with-rsc="{primary}" score="{score}"/>"#)
+    const MIRROR: &str = r#"<master id="disks">[disk drbd]</master>"#;
+
+    const ON_MIRROR: &str = r#"<rsc_colocation id="on" rsc="g" with-rsc="disks" with-rsc-role="Promoted" score="INFINITY"/>
+        <rsc_order id="up" first="disks" first-action="promote" then="g" then-action="start"/>"#;
+
+    const AFTER: &str = r#"<rsc_order id="o" first="fs" then="web"/>"#;
+
+    /// The storage that `web` loses if `resources` and `constraints` replace its group on the mirror.
+    fn lost(resources: &str, constraints: &str) -> Option<String> {
+        let on_mirror = |resources: &str, constraints: &str| {
+            configuration(&format!("{MIRROR}{resources}"), &format!("{ON_MIRROR}{constraints}"))
         };
-        let old = configuration(r#"<group id="g">[fs Filesystem][ip IPaddr2][web anything]</group>"#, "");
-        let apart = "[fs Filesystem][ip IPaddr2][web anything]";
-        let scattered = r#"<group id="g"><meta_attributes id="m"><nvpair id="p" name="collocated" value="false"/>
-            </meta_attributes>[fs Filesystem][ip IPaddr2][web anything]</group>"#;
-        for (resources, constraints, lost) in [
-            (apart, String::new(), Some("fs")),
-            (apart, with("web", "fs", "100"), Some("fs")),
-            (apart, with("web", "fs", "INFINITY"), None),
-            (apart, with("fs", "web", "INFINITY"), None),
-            (scattered, String::new(), Some("fs")),
-            (r#"<group id="g">[fs anything][ip IPaddr2][web anything]</group>"#, String::new(), Some("fs")),
-            (r#"<group id="g">[other Filesystem][ip IPaddr2][web anything]</group>"#, String::new(), None),
+        let old = on_mirror(r#"<group id="g">[fs Filesystem][ip IPaddr2][web anything]</group>"#, "");
+        let new = on_mirror(resources, constraints);
+        let lost_by = |id| Ties::new(&old).storage_lost_in(&Ties::new(&new), old.primitive(id).unwrap());
+        assert_eq!(lost_by("ip"), None);
+        lost_by("web").map(str::to_owned)
+    }
+
+    #[test]
+    fn a_service_outside_the_group_needs_a_binding_colocation_and_an_order() {
+        let apart = r#"<group id="g">[fs Filesystem][ip IPaddr2]</group>[web anything]"#;
+        for (attributes, binds) in [
+            (r#"rsc="web" with-rsc="fs" score="INFINITY""#, true),
+            (r#"rsc="fs" with-rsc="web" score="INFINITY""#, true),
+            (r#"rsc="web" with-rsc="disks" with-rsc-role="Promoted" score="INFINITY""#, true),
+            (r#"rsc="web" with-rsc="disks" score="INFINITY""#, false),
+            (r#"rsc="web" with-rsc="fs" score="100""#, false),
+            (r#"rsc="web" with-rsc="fs" with-rsc-role="Promoted" score="INFINITY""#, false),
+            (r#"rsc="web" rsc-role="Promoted" with-rsc="fs" score="INFINITY""#, false),
+            (r#"rsc="web" with-rsc="fs" node-attribute="rack" score="INFINITY""#, false),
         ] {
-            let new = configuration(resources, &constraints);
-            let lost_by = |id| Ties::new(&old).storage_lost_in(&Ties::new(&new), old.primitive(id).unwrap());
-            assert_eq!([lost_by("web"), lost_by("ip")], [lost, None], "{resources} {constraints}");
+            let colocation = format!(r#"<rsc_colocation id="c" {attributes}/>"#);
+            assert_eq!(lost(apart, &format!("{colocation}{AFTER}")).is_none(), binds, "{attributes}");
+            assert!(lost(apart, &colocation).is_some(), "{attributes}");
+        }
+    }
+
+    #[test]
+    fn a_group_keeps_its_storage_first_and_beside_the_service() {
+        let members = "[fs Filesystem][ip IPaddr2][web anything]";
+        let without = |name: &str| {
+            format!(
+                r#"<meta_attributes id="m"><nvpair id="p" name="{name}" value="false"/></meta_attributes>{members}"#
+            )
+        };
+        for (content, is_safe) in [
+            ("[ip IPaddr2][fs Filesystem][web anything]".to_owned(), true),
+            ("[other Filesystem][ip IPaddr2][web anything]".to_owned(), true),
+            ("[web anything][fs Filesystem][ip IPaddr2]".to_owned(), false),
+            ("[fs anything][ip IPaddr2][web anything]".to_owned(), false),
+            (without("collocated"), false),
+            (without("ordered"), false),
+        ] {
+            assert_eq!(
+                lost(&format!(r#"<group id="g">{content}</group>"#), "").is_none(),
+                is_safe,
+                "{content}"
+            );
         }
     }
 }
