@@ -172,7 +172,7 @@ fn refuse_if_unmanaged(snapshot: &Snapshot, ids: &[String]) -> CommandResult {
             if report.get(id).is_some_and(|instance| instance.level > Level::Stopped) && !is_paused(node) {
                 return Err(format!(
                     "`{id}` runs on {node} unmanaged or in maintenance, and deleting it would stop it: use `crm --force` \
-                     for that, or set stop-orphan-resources=false first to leave it running"
+                     for that, or manage and stop it first"
                 )
                 .into());
             }

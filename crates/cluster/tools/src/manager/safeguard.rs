@@ -76,6 +76,17 @@ impl Proposal<'_> {
             .collect()
     }
 
+    /// Whether the cluster would not stop the running primitive `id` at once if it were removed.
+    fn would_keep_running(&self, id: &str) -> bool {
+        let options = &self.new.options;
+        let instances = self.snapshot.instances(id);
+        let mut paused = self.snapshot.state().nodes.iter().filter(|node| node.is_in_maintenance);
+        options.is_in_maintenance
+            || !options.stops_orphan_resources
+            || !self.new.orphan_options.is_managed
+            || paused.any(|node| instances.iter().any(|instance| instance.running_on.contains(&node.name)))
+    }
+
     fn objection_to_removing(&self, removed: &Primitive) -> Option<String> {
         let id = &removed.id;
         // Only the id keeps the service from starting a second time, also under a name that is defined later.
@@ -93,6 +104,13 @@ impl Proposal<'_> {
         };
         if let Some(Primitive { id: successor, .. }) = self.new.primitives().find(is_successor) {
             return Some(format!("`{id}` is running, and would become `{successor}`: stop it first"));
+        }
+        if self.would_keep_running(id)
+            && let Some(storage) = Ties::new(self.snapshot.configuration()).storage_of(removed).first()
+        {
+            return Some(format!(
+                "`{id}` would keep running for now, with nothing to keep `{storage}` from stopping under it: stop it first"
+            ));
         }
         let dependent = *self.released_dependents(id).first()?;
         Some(format!("`{id}` is running, and `{dependent}` depends on it: stop it first"))

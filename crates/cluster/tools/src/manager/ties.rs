@@ -110,6 +110,14 @@ impl<'a> Ties<'a> {
         reached
     }
 
+    /// The storage that a primitive must run beside, and may use.
+    pub fn storage_of(&self, primitive: &'a Primitive) -> BTreeSet<&'a str> {
+        if primitive.is_fence_device() || ADDRESS_AGENTS.contains(&primitive.agent.name.as_str()) {
+            return BTreeSet::new();
+        }
+        self.storage(&primitive.id, &self.colocations)
+    }
+
     /// The storage that shares a node with `id`, whichever of the two follows the other.
     fn storage_beside(&self, id: &'a str) -> BTreeSet<&'a str> {
         let both_ways = self.colocations.iter().flat_map(|&(one, other)| [(one, other), (other, one)]);
@@ -119,16 +127,13 @@ impl<'a> Ties<'a> {
     /// Storage that `primitive` follows here, and that it may run away from or start before in `new`. `None` if it gets
     /// other storage there.
     pub fn storage_lost_in(&self, new: &Self, primitive: &'a Primitive) -> Option<&'a str> {
-        if primitive.is_fence_device() || ADDRESS_AGENTS.contains(&primitive.agent.name.as_str()) {
-            return None;
-        }
         let kept = new.storage_beside(&primitive.id);
         if !kept.is_subset(&self.storage_beside(&primitive.id)) {
             return None;
         }
         let awaited_before = self.storage(&primitive.id, &self.orders);
         let awaited = new.storage(&primitive.id, &new.orders);
-        self.storage(&primitive.id, &self.colocations).into_iter().find(|storage| {
+        self.storage_of(primitive).into_iter().find(|storage| {
             !kept.contains(storage) || awaited_before.contains(storage) && !awaited.contains(storage)
         })
     }
