@@ -100,10 +100,24 @@ fn an_incomplete_redefinition_is_refused() {
 fn a_service_that_has_yet_to_start_is_known_to_need_fencing() {
     let cib = Cib::new();
     cib.run("configure primitive web systemd:web");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_lockstep"));
-    command.args(["cluster", "explain", "--if-lost", "b"]).env("CIB_file", cib.0.path());
-    let text = String::from_utf8(command.output().unwrap().stdout).unwrap();
-    assert!(text.contains("must be fenced before the takeover of web"), "{text}");
+    let assert_explains = |sentence: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_lockstep"));
+        command.args(["cluster", "explain", "--if-lost", "b"]).env("CIB_file", cib.0.path());
+        let text = String::from_utf8(command.output().unwrap().stdout).unwrap();
+        assert!(text.contains(sentence), "{text}");
+    };
+    assert_explains("must be fenced before the takeover of web");
+
+    let unusable = "no fence device lists it and can run on another node; check power";
+    for (rest, sentence) in [
+        ("pcmk_host_list=B", "Fence devices: power."),
+        ("pcmk_host_list=a", unusable),
+        ("pcmk_host_list=b meta target-role=Stopped", unusable),
+        ("pcmk_host_list=b\nlocation away power -inf: a", unusable),
+    ] {
+        cib.with_input("configure", &format!("primitive power stonith:fence_absent params {rest}"));
+        assert_explains(sentence);
+    }
 }
 
 #[test]

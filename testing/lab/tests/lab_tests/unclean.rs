@@ -378,11 +378,25 @@ fn no_tool_takes_a_mount_from_under_its_service() {
     lab.inside("a", "echo kept > /run/saved && ! crm configure save type:primitve /run/saved");
     assert_eq!(lab.inside("a", "test -e /srv/file && cat /run/saved"), "kept\n");
 
+    for (pause, resume) in [
+        ("crm maintenance on", "crm maintenance off"),
+        ("crm node maintenance a", "crm node ready a"),
+        (
+            "crm configure property stop-orphan-resources=false",
+            "crm configure property stop-orphan-resources=true",
+        ),
+    ] {
+        let refusal = lab.expect_status("a", &format!("{pause} && crm configure delete db"), 1);
+        assert!(refusal.contains("`db` would keep running"), "{pause}: {refusal}");
+        lab.inside("a", resume);
+    }
+
     // The stopped `db` is all that ties `app` to the mount.
     let app =
         format!("primitive app {SLEEPER}\ncolocation beside inf: app db\norder after Mandatory: db app");
     lab.inside("a", &format!("crm -w configure <<END\n{app}\nEND"));
     lab.inside("a", "crm -w resource stop db");
+    assert_eq!(lab.inside("a", "crm resource status site"), "resource site is partly running on: a\n");
     assert!(lab.expect_status("a", "crm configure delete db", 1).contains("`app` could then run"));
     lab.inside("a", "crm -w resource stop app && crm configure delete db");
 }

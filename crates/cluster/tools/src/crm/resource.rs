@@ -257,18 +257,21 @@ fn print_locations(snapshot: &Snapshot, ids: &[String]) -> CommandResult {
         if nodes.is_empty() {
             cli::print(format!("resource {id} is NOT running\n"));
         }
-        nodes.iter().for_each(|node| cli::print(format!("resource {id} is running on: {node}\n")));
+        let is_whole =
+            snapshot.configuration().primitives_of(&id).iter().all(|own| snapshot.is_running(&own.id));
+        let state = if is_whole { "running" } else { "partly running" };
+        nodes.iter().for_each(|node| cli::print(format!("resource {id} is {state} on: {node}\n")));
         snapshot.warn_of_unconfirmed(&id);
     }
     Ok(())
 }
 
-/// The nodes on which a resource runs. For a group, those of its last member.
+/// The nodes on which any primitive of a resource runs.
 fn nodes_of(snapshot: &Snapshot, id: &str) -> Result<BTreeSet<String>, EditError> {
-    let last = snapshot
-        .configuration()
-        .primitives_of(id)
-        .last()
-        .ok_or_else(|| EditError::NoResource(id.to_owned()))?;
-    Ok(snapshot.instances(&last.id).into_iter().flat_map(|instance| instance.running_on.clone()).collect())
+    let primitives = snapshot.configuration().primitives_of(id);
+    if primitives.is_empty() {
+        return Err(EditError::NoResource(id.to_owned()));
+    }
+    let instances = primitives.iter().flat_map(|primitive| snapshot.instances(&primitive.id));
+    Ok(instances.flat_map(|instance| instance.running_on.clone()).collect())
 }

@@ -1,6 +1,9 @@
 //! What the cluster would do if a node failed.
 
-use cluster_model::{NoQuorumPolicy, Primitive, Role, Takeover};
+use std::path::Path;
+
+use cluster_agents::fence::{Device, HostCheck};
+use cluster_model::{Attributes, NoQuorumPolicy, Primitive, Role, Takeover, evaluate};
 use cluster_scheduler::{ClusterState, NodeState, Placement, Transition, observe, schedule};
 
 use super::{Cluster, Error, changes, clauses, list, placements, scores};
@@ -67,7 +70,7 @@ pub fn explain(
         .collect();
     let mut paragraphs = vec![
         format!("If {lost} were lost:\n{outcome}"),
-        format!("{}\n{}", quorum.sentence, takeover(cluster, &taken_over, lost)),
+        format!("{}\n{}", quorum.sentence, takeover(cluster, &after, &taken_over, lost)),
     ];
     if let Some(first) = subject.first().filter(|first| is_named && is_affected(first)) {
         paragraphs.extend(scores::tables(&after.transition, &cluster.view, first));
@@ -151,8 +154,19 @@ impl Outcome {
     }
 }
 
+/// Whether a fence device's parameters are valid, and do not leave the node out.
+fn is_meant_for(device: &Primitive, node: &str) -> bool {
+    let parameters = evaluate(&device.parameters, &Attributes::new());
+    Device::new(&device.id, Path::new(&device.agent.name), &parameters).is_ok_and(|device| {
+        match device.host_check() {
+            HostCheck::StaticList(names) => names.contains(&node.to_ascii_lowercase()),
+            _ => true,
+        }
+    })
+}
+
 /// What the primitives that other nodes take over have to wait for.
-fn takeover(cluster: &Cluster<'_>, taken_over: &[&Primitive], lost: &str) -> String {
+fn takeover(cluster: &Cluster<'_>, after: &Outcome, taken_over: &[&Primitive], lost: &str) -> String {
     let takeover = Takeover::new(cluster.snapshot.configuration());
     let needing_fencing = takeover.needing_fencing();
     let (waiting, leased): (Vec<&str>, Vec<&str>) =
@@ -169,20 +183,25 @@ fn takeover(cluster: &Cluster<'_>, taken_over: &[&Primitive], lost: &str) -> Str
     }
     let waiting = list(&waiting);
     let devices = cluster.configuration.primitives().filter(|primitive| primitive.is_fence_device());
-    let devices: Vec<&str> = devices.map(|device| device.id.as_str()).collect();
+    let (usable, unusable): (Vec<&Primitive>, Vec<&Primitive>) =
+        devices.partition(|device| is_meant_for(device, lost) && !after.places(cluster, device).is_empty());
+    let ids = |devices: &[&Primitive]| list(&Vec::from_iter(devices.iter().map(|device| device.id.as_str())));
     text + &if !cluster.snapshot.is_fencing_enabled() {
         format!(
             "Nothing fences {lost}, because stonith-enabled is false. If it is only cut off, {waiting} could run twice.\n"
         )
-    } else if devices.is_empty() {
+    } else if usable.is_empty() {
+        let lack = match unusable.is_empty() {
+            true => "the CIB has no fence device".to_owned(),
+            false => {
+                format!("no fence device lists it and can run on another node; check {}", ids(&unusable))
+            }
+        };
         format!(
-            "{lost} must be fenced before the takeover of {waiting}, but the CIB has no fence device.\n\
+            "{lost} must be fenced before the takeover of {waiting}, but {lack}.\n\
             The cluster would wait until you power {lost} off and run `lockstep cluster confirm-off {lost}`.\n"
         )
     } else {
-        format!(
-            "{lost} must be fenced before the takeover of {waiting}. Fence devices: {}.\n",
-            list(&devices)
-        )
+        format!("{lost} must be fenced before the takeover of {waiting}. Fence devices: {}.\n", ids(&usable))
     }
 }

@@ -95,7 +95,7 @@ fn assert_healthy(site: &Site, active: Server<'_>) {
     drbd::await_sync(site);
     let nodes: Vec<Server<'_>> = PAIR.iter().map(|name| site.server(name)).collect();
     for node in &nodes {
-        node.wait_for("crm resource status site", &[&format!("running on: {}", active.name())]);
+        node.wait_for("crm resource status site", &[&format!("is running on: {}", active.name())]);
     }
     let configuration = "cibadmin -Q | sed -n '/<configuration>/,/<.configuration>/p'";
     assert_eq!(nodes[0].run(configuration), nodes[1].run(configuration), "the nodes' configurations differ");
