@@ -436,6 +436,20 @@ fn the_filesystem_agent_tells_its_own_mount_from_others() {
 }
 
 #[test]
+fn an_invalid_address_fails_only_to_start() {
+    if !can_run("an_invalid_address_fails_only_to_start") {
+        return;
+    }
+    let lab = cluster("bad-address", 3);
+    lab.wait_until(TIMEOUT, "a", "test -e /run/db");
+    lab.inside("a", "crm -w configure primitive address ocf:lockstep:IPaddr2 params ip=10.1.0.21/24");
+    let status = lab.inside("a", "crm status");
+    assert!(status.contains("is not an IP address") && !status.contains("blocked"), "{status}");
+    lab.inside("a", "crm resource param address set ip 10.1.0.21 && crm -w resource cleanup address");
+    lab.inside("a", "crm resource status address | grep 'is running on'");
+}
+
+#[test]
 fn nothing_stops_under_an_unmanaged_resource_that_is_ordered_after_it() {
     if !can_run("nothing_stops_under_an_unmanaged_resource_that_is_ordered_after_it") {
         return;

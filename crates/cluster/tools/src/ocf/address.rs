@@ -46,7 +46,8 @@ fn configured_address() -> Result<IpAddr, AgentError> {
 }
 
 fn find_address() -> Result<Option<InterfaceAddress>, AgentError> {
-    let wanted = configured_address()?;
+    // Only the start reports an invalid address. A failed stop would get the node fenced, and then the next one.
+    let Ok(wanted) = configured_address() else { return Ok(None) };
     Ok(list_addresses()?.into_iter().find(|listed| listed.address == wanted))
 }
 
