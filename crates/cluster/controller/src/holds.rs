@@ -45,6 +45,8 @@ pub struct Situation<'a> {
     pub node_count: usize,
     /// A member has returned, and is still stopping what was taken over from it.
     pub has_evicted_member: bool,
+    /// Such a member is in maintenance. It stops nothing, and may have left a mirror promoted that needs no lease.
+    pub has_evicted_member_in_maintenance: bool,
     /// The leases of all absent nodes have expired.
     pub has_write_lease: bool,
 }
@@ -205,6 +207,9 @@ impl Holds {
         }
         if may_run_anything {
             waiting.extend(Takeover::new(configuration).needing_fencing());
+        }
+        if situation.has_evicted_member_in_maintenance {
+            waiting.extend(Takeover::new(configuration).needing_write_lease());
         }
         holds.affects_resources = !waiting.is_empty();
         let blocked = if situation.has_write_lease {

@@ -37,6 +37,7 @@ fn holds(
         absences: &[("c".to_owned(), absence)].into(),
         node_count: 3,
         has_evicted_member: false,
+        has_evicted_member_in_maintenance: false,
         has_write_lease: true,
     };
     change(&mut situation);
@@ -177,6 +178,18 @@ fn a_resource_that_has_migrated_away_may_be_on_the_lost_node() {
 #[test]
 fn a_resource_that_may_migrate_is_never_accounted_for() {
     assert_eq!(held_while_db_is_started(&format!("{DB} meta allow-migrate=true"), None), "db");
+}
+
+#[test]
+fn a_node_that_returns_in_maintenance_may_still_have_the_mirror_promoted() {
+    let returning = |is_in_maintenance: bool| {
+        let held = holds(MIRROR, AbsenceState::Left, &Accounted::default(), |it| {
+            it.has_evicted_member = true;
+            it.has_evicted_member_in_maintenance = is_in_maintenance;
+        });
+        held.held().contains(&("disk".to_owned(), Level::Promoted))
+    };
+    assert_eq!([returning(false), returning(true)], [false, true]);
 }
 
 #[test]

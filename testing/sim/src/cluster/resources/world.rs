@@ -405,6 +405,7 @@ impl World {
                 absences: &self.absences,
                 node_count: self.nodes.len(),
                 has_evicted_member: !self.evicted.is_empty(),
+                has_evicted_member_in_maintenance: false,
                 has_write_lease: true,
             };
             holds = Holds::new(&situation, &self.accounted);

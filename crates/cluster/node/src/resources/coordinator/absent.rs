@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_controller::management::is_node_in_maintenance;
 use cluster_controller::{Accounted, Holds, Situation, left_running, primitive_id};
 use cluster_format::NodeId;
 use cluster_manager_api::{Level, Report};
@@ -44,11 +45,15 @@ impl Term<'_> {
             self.verdict.accounted.observe(configuration, members);
         }
         let awaits_startup_fencing = self.awaits_startup_fencing(Some(configuration));
+        let mut evicted = self.followers.iter().filter(|(_, follower)| follower.is_evicted);
+        let has_evicted_member_in_maintenance =
+            evicted.any(|(name, _)| is_node_in_maintenance(&self.attributes_of(configuration, name)));
         let situation = Situation {
             configuration,
             absences: &states,
             node_count: self.coordinator.node.names().count(),
             has_evicted_member: self.followers.values().any(|follower| follower.is_evicted),
+            has_evicted_member_in_maintenance,
             has_write_lease: self.membership.has_write_lease && !awaits_startup_fencing,
         };
         let holds = Holds::new(&situation, &self.verdict.accounted);
