@@ -65,7 +65,8 @@ struct Agent {
     parameters: &'static [(&'static str, bool, &'static str)],
     start: fn() -> Result<(), AgentError>,
     stop: fn() -> Result<(), AgentError>,
-    /// The agent's `monitor` action, which returns whether the resource is running.
+    /// The agent's `monitor` action, which returns whether the resource is running. It must work without the required
+    /// parameters too.
     monitor: fn() -> Result<bool, AgentError>,
 }
 
@@ -103,8 +104,8 @@ fn run(agent: &Agent, action: &str) -> ExitCode {
         agent.parameters.iter().find(|(name, is_required, _)| *is_required && parameter(name).is_none());
     let code = if let Some((name, ..)) = missing {
         eprintln!("{}: the parameter {name} is missing", agent.name);
-        // Such a definition cannot have started anything, and a failed stop would get the node fenced.
-        if action == "stop" { SUCCESS } else { ARGS }
+        // A failed stop gets the node fenced, which is needless if the remaining parameters show nothing running.
+        if action == "stop" && matches!((agent.monitor)(), Ok(false)) { SUCCESS } else { ARGS }
     } else {
         let monitored = || (agent.monitor)().map(|is_running| if is_running { SUCCESS } else { NOT_RUNNING });
         let done = match action {

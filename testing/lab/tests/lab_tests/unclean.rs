@@ -421,6 +421,9 @@ fn the_filesystem_agent_tells_its_own_mount_from_others() {
         "crm status | grep 'leftover is mounted on /srv' && umount /srv && crm -w resource cleanup fs",
     );
     lab.wait_until(TIMEOUT, "a", "test -d /srv/lost+found");
+    let incomplete_stop = "/usr/local/bin/lockstep ocf Filesystem stop";
+    lab.inside("a", &format!("OCF_RESKEY_directory=/mnt {incomplete_stop}"));
+    lab.expect_status("a", &format!("OCF_RESKEY_directory=/srv {incomplete_stop}"), 2);
     lab.inside("a", "mkdir /srv/www /www && mount --bind /srv/www /www && mount -t tmpfs over /srv");
     lab.inside("a", "crm -w resource stop fs && ! grep -E ' /(srv|www) ' /proc/mounts");
 

@@ -41,7 +41,7 @@ fn list_addresses() -> Result<Vec<InterfaceAddress>, AgentError> {
 }
 
 fn configured_address() -> Result<IpAddr, AgentError> {
-    let text = parameter("ip").expect("required parameters were checked");
+    let text = parameter("ip").unwrap_or_default();
     text.parse().map_err(|_| AgentError::InvalidAddress(text))
 }
 

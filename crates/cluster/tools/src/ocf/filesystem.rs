@@ -37,12 +37,12 @@ pub const AGENT: Agent = Agent {
 };
 
 fn directory() -> String {
-    let path = parameter("directory").expect("required parameters were checked");
+    let path = parameter("directory").unwrap_or_default();
     fs::canonicalize(&path).map_or(path, |path| path.display().to_string())
 }
 
 fn inspect<T>(look: impl FnOnce(&Mounts<'_>) -> T) -> Result<T, AgentError> {
-    let device = parameter("device").expect("required parameters were checked");
+    let device = parameter("device").unwrap_or_default();
     let table = mountinfo::own().map_err(AgentError::MountTable)?;
     Ok(look(&Mounts { table, device: &device, directory: &directory() }))
 }
