@@ -98,7 +98,7 @@ fn awaiting_removal<'a>(configuration: &Configuration, report: &'a Report) -> im
         instance.level > Level::Stopped && instance.history.as_ref().is_none_or(outlives_daemon)
     });
     let ids = active.map(|(id, _)| primitive_id(id));
-    ids.filter(|id| configuration.primitive(id).is_none() && management::stops_orphans(configuration))
+    ids.filter(|id| configuration.primitive(id).is_none() && configuration.stops_orphans())
 }
 
 /// The limits of each primitive. A clone without `clone-max` has none but the number of nodes.
@@ -184,7 +184,7 @@ impl Situation<'_> {
         let keeps = |(_, state): &(&String, &AbsenceState)| matches!(state, AbsenceState::Detached(running) if running.iter().any(|id| configuration.primitive(id).is_none()));
         let (node, _) = self.absences.iter().find(keeps)?;
         let is_service = configuration.primitive(id).is_some_and(|own| !own.is_fence_device());
-        (is_service && management::stops_orphans(configuration)).then_some(node)
+        (is_service && configuration.stops_orphans()).then_some(node)
     }
 }
 

@@ -19,11 +19,6 @@ pub(crate) fn ends_node_maintenance(before: &Configuration, after: &Configuratio
     before.nodes.iter().any(|node| is_paused_in(before, &node.name) && !is_paused_in(after, &node.name))
 }
 
-/// Whether the cluster stops a removed resource, once no maintenance prevents that.
-pub(crate) fn stops_orphans(configuration: &Configuration) -> bool {
-    configuration.options.stops_orphan_resources && configuration.orphan_options.is_managed
-}
-
 /// Whether maintenance suspends the resource's recurring monitors.
 pub(crate) fn is_paused(configuration: &Configuration, id: &str, node: &Attributes) -> bool {
     configuration.options.is_in_maintenance
@@ -35,7 +30,7 @@ pub(crate) fn is_paused(configuration: &Configuration, id: &str, node: &Attribut
 pub(crate) fn is_managed(configuration: &Configuration, id: &str, node: &Attributes) -> bool {
     let is_allowed = match configuration.primitive(id) {
         Some(primitive) => primitive.options.is_managed && !primitive.options.is_held,
-        None => stops_orphans(configuration),
+        None => configuration.stops_orphans(),
     };
     is_allowed && !is_paused(configuration, id, node)
 }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use crate::alert::Alert;
 use crate::constraint::{Colocation, Location, Order};
 use crate::options::ClusterOptions;
-use crate::resource::{Primitive, Resource, ResourceOptions};
+use crate::resource::{CloneSet, Primitive, Resource, ResourceOptions};
 use crate::rule::Attributes;
 
 /// What the administrator wants, as it holds at the time when the CIB was read. All lists are in the CIB's order.
@@ -58,6 +58,16 @@ pub enum FenceTarget {
 }
 
 impl Configuration {
+    /// Whether the cluster stops a removed resource, once no maintenance prevents that.
+    pub fn stops_orphans(&self) -> bool {
+        self.options.stops_orphan_resources && self.orphan_options.is_managed
+    }
+
+    /// The clone that is, or contains, the resource `id`.
+    pub fn clone_around(&self, id: &str) -> Option<&CloneSet> {
+        self.locate(&self.primitives_of(id).first()?.id)?.0.as_clone()
+    }
+
     pub fn primitives(&self) -> impl Iterator<Item = &Primitive> {
         self.resources.iter().flat_map(Resource::primitives)
     }

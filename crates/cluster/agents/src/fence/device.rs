@@ -70,6 +70,13 @@ pub enum HostCheck {
     Unspecified,
 }
 
+impl HostCheck {
+    /// Whether the configuration alone shows that the device cannot fence `node`.
+    pub fn excludes(&self, node: &str) -> bool {
+        matches!(self, Self::StaticList(names) if !names.contains(&node.to_ascii_lowercase()))
+    }
+}
+
 /// *Invariant:* a successful `reboot` or `off` has run an action that fences, on a port that belongs to the target.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Device {

@@ -155,11 +155,7 @@ fn refuse_if_stuck(snapshot: &Snapshot, ids: &[String]) -> CommandResult {
 /// What keeps the cluster from stopping a resource is deleted with it, unless it applies to the whole node.
 fn refuse_if_unmanaged(snapshot: &Snapshot, ids: &[String]) -> CommandResult {
     let configuration = snapshot.configuration();
-    let options = &configuration.options;
-    if options.is_in_maintenance
-        || !options.stops_orphan_resources
-        || !configuration.orphan_options.is_managed
-    {
+    if configuration.options.is_in_maintenance || !configuration.stops_orphans() {
         return Ok(());
     }
     let is_paused =

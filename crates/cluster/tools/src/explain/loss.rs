@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cluster_agents::fence::{Device, HostCheck};
+use cluster_agents::fence::Device;
 use cluster_model::{Attributes, NoQuorumPolicy, Primitive, Role, Takeover, evaluate};
 use cluster_scheduler::{ClusterState, NodeState, Placement, Transition, observe, schedule};
 
@@ -157,12 +157,8 @@ impl Outcome {
 /// Whether a fence device's parameters are valid, and do not leave the node out.
 fn is_meant_for(device: &Primitive, node: &str) -> bool {
     let parameters = evaluate(&device.parameters, &Attributes::new());
-    Device::new(&device.id, Path::new(&device.agent.name), &parameters).is_ok_and(|device| {
-        match device.host_check() {
-            HostCheck::StaticList(names) => names.contains(&node.to_ascii_lowercase()),
-            _ => true,
-        }
-    })
+    Device::new(&device.id, Path::new(&device.agent.name), &parameters)
+        .is_ok_and(|device| !device.host_check().excludes(node))
 }
 
 /// What the primitives that other nodes take over have to wait for.

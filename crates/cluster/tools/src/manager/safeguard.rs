@@ -9,8 +9,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use cluster_cib::Element;
-use cluster_model::{Agent, Attributes, CloneSet, Configuration, Primitive, TargetRole, evaluate};
-use cluster_scheduler::{ActionKind, AgentAction, schedule};
+use cluster_model::{Agent, Attributes, Configuration, Primitive, TargetRole, evaluate};
+use cluster_scheduler::{ActionKind, schedule};
 use jiff::ZonedDateTime;
 
 use super::ties::Ties;
@@ -45,10 +45,6 @@ fn are_twins(one: &Primitive, other: &Primitive) -> bool {
     one.id != other.id && subject_of(one).is_some_and(|subject| subject_of(other) == Some(subject))
 }
 
-fn clone_around<'a>(configuration: &'a Configuration, id: &str) -> Option<&'a CloneSet> {
-    configuration.locate(id)?.0.as_clone()
-}
-
 /// The cluster's state, and the configuration that is to replace its own.
 struct Proposal<'a> {
     snapshot: &'a Snapshot,
@@ -62,7 +58,7 @@ impl Proposal<'_> {
 
     /// The running dependents of `id` that the new configuration keeps, and that no longer depend on it there.
     fn released_dependents(&self, id: &str) -> Vec<&str> {
-        let is_promotable = clone_around(&self.new, id).is_some_and(|clone| clone.is_promotable);
+        let is_promotable = self.new.clone_around(id).is_some_and(|clone| clone.is_promotable);
         let mut kept = self.new.dependents(id);
         // An order after a promotion has no effect unless the resource is promotable.
         kept.retain(|dependent| is_promotable || !dependent.needs_promotion);
@@ -78,12 +74,10 @@ impl Proposal<'_> {
 
     /// Whether the cluster would not stop the running primitive `id` at once if it were removed.
     fn would_keep_running(&self, id: &str) -> bool {
-        let options = &self.new.options;
         let instances = self.snapshot.instances(id);
         let mut paused = self.snapshot.state().nodes.iter().filter(|node| node.is_in_maintenance);
-        options.is_in_maintenance
-            || !options.stops_orphan_resources
-            || !self.new.orphan_options.is_managed
+        self.new.options.is_in_maintenance
+            || !self.new.stops_orphans()
             || paused.any(|node| instances.iter().any(|instance| instance.running_on.contains(&node.name)))
     }
 
@@ -109,7 +103,7 @@ impl Proposal<'_> {
             && let Some(storage) = Ties::new(self.snapshot.configuration()).storage_of(removed).first()
         {
             return Some(format!(
-                "`{id}` would keep running for now, with nothing to keep `{storage}` from stopping under it: stop it first"
+                "`{id}` would keep running, and `{storage}` could stop under it: stop it first"
             ));
         }
         let dependent = *self.released_dependents(id).first()?;
@@ -130,8 +124,9 @@ impl Proposal<'_> {
                 twin.id
             ));
         }
-        let is_unique_in =
-            |configuration| clone_around(configuration, id).is_some_and(|clone| clone.is_unique);
+        let is_unique_in = |configuration: &Configuration| {
+            configuration.clone_around(id).is_some_and(|clone| clone.is_unique)
+        };
         if is_unique_in(self.snapshot.configuration()) != is_unique_in(&self.new) {
             return Some(format!(
                 "`{id}` is running, and globally-unique would rename its instances: stop it first"
@@ -145,11 +140,9 @@ impl Proposal<'_> {
         let id = &kept.id;
         let released = self.released_dependents(id);
         let first = released.first()?;
-        let is_stop =
-            |call: &AgentAction| call.resource == *id && ["stop", "demote"].contains(&call.action.as_str());
         let objection =
             || format!("`{id}` would stop or move under `{first}`, which depends on it now: stop it first");
-        self.planned_calls().iter().any(is_stop).then(objection)
+        self.planned_stops().contains(id).then(objection)
     }
 
     /// Only a service that is stopped, and is to stay so, may lose the tie to its storage.
@@ -169,16 +162,18 @@ impl Proposal<'_> {
         })
     }
 
-    /// The calls of agents that the cluster would make at once.
-    fn planned_calls(&self) -> Vec<AgentAction> {
+    /// The primitives that the cluster would stop or demote at once.
+    fn planned_stops(&self) -> Vec<String> {
         let Some(daemon) = self.snapshot.daemon() else { return Vec::new() };
         let (configuration, status) = daemon.scheduler_input(&self.new);
         let actions = schedule(&configuration, &status, jiff::Timestamp::now().as_second()).actions;
-        let call_of = |kind: ActionKind| match kind {
-            ActionKind::Agent(call) => Some(call),
+        let stop_of = |kind: ActionKind| match kind {
+            ActionKind::Agent(call) if ["stop", "demote"].contains(&call.action.as_str()) => {
+                Some(call.resource)
+            }
             _ => None,
         };
-        actions.into_iter().filter_map(|action| call_of(action.kind)).collect()
+        actions.into_iter().filter_map(|action| stop_of(action.kind)).collect()
     }
 }
 

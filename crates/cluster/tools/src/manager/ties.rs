@@ -45,8 +45,7 @@ fn pairs<'a>(configuration: &'a Configuration, follower: &str, leader: &str) -> 
 }
 
 fn is_promotable(configuration: &Configuration, id: &str) -> bool {
-    let outermost = configuration.primitives_of(id).first().and_then(|first| configuration.locate(&first.id));
-    outermost.and_then(|(resource, _)| resource.as_clone()).is_some_and(|clone| clone.is_promotable)
+    configuration.clone_around(id).is_some_and(|clone| clone.is_promotable)
 }
 
 /// Whether a colocation keeps its dependent on the node where the primary serves.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_agents::fence::{self, Device, HostCheck};
+use cluster_agents::fence::{self, Device};
 use cluster_model::{
     Attributes, Configuration, FenceLevel, FenceTarget, LocationScore, Primitive, Rule, Score, TargetRole,
     ValueSource, evaluate,
@@ -157,8 +157,7 @@ impl Devices {
         // Nodes enter the CIB when they first join, so with fewer than two the list says too little.
         let counts_others = self.nodes.keys().filter(|name| !name.is_empty()).count() < 2;
         let serves = move |(user, device): (&String, &Device)| {
-            (counts_others || !user.is_empty())
-                && !matches!(device.host_check(), HostCheck::StaticList(names) if !names.contains(&target))
+            (counts_others || !user.is_empty()) && !device.host_check().excludes(&target)
         };
         self.entries
             .iter()
