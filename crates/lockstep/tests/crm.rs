@@ -91,6 +91,7 @@ fn an_incomplete_redefinition_is_refused() {
     let cib = Cib::new();
     cib.run(&format!("configure primitive x {ADDRESS}"));
     cib.refuses("configure primitive x ocf:lockstep:IPaddr2", "", "requires the parameter `ip`");
+    cib.refuses("resource param x delete ip", "", "requires the parameter `ip`");
     for line in ["configure", "configure load update -"] {
         cib.refuses(line, &format!("primitive x {ADDRESS} \\\n"), "may be cut off");
     }
@@ -117,6 +118,24 @@ fn a_service_that_has_yet_to_start_is_known_to_need_fencing() {
     ] {
         cib.with_input("configure", &format!("primitive power stonith:fence_absent params {rest}"));
         assert_explains(sentence);
+    }
+}
+
+#[test]
+fn after_a_refused_line_at_a_terminal_only_commit_stores() {
+    for (ending, is_stored) in
+        [("quit", false), ("up", false), ("refresh\nquit", false), ("commit\nquit", true)]
+    {
+        let cib = Cib::new();
+        let input = NamedTempFile::new().unwrap();
+        std::fs::write(&input, format!("primitive x {ADDRESS}\nmodgroup absent add x\n{ending}\n")).unwrap();
+        let mut terminal = Command::new("script");
+        terminal.args(["-qec", "\"$LOCKSTEP\" crm configure", "/dev/null"]);
+        terminal.env("LOCKSTEP", env!("CARGO_BIN_EXE_lockstep")).env("CIB_file", cib.0.path());
+        let output = terminal.stdin(input.reopen().unwrap()).output().unwrap();
+        let shown = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(cib.shown("").contains("primitive x"), is_stored, "{ending}: {shown}");
+        assert_eq!(output.status.success(), ending.contains('\n'), "{ending}: {shown}");
     }
 }
 

@@ -4,6 +4,7 @@ mod agents;
 mod arguments;
 mod configure;
 mod edit;
+mod failures;
 mod node;
 mod resource;
 mod session;
@@ -55,10 +56,10 @@ pub fn crm(args: Vec<OsString>) -> ExitCode {
         (Some(level), None) if level.entered().is_none() => shell.run(level).and_then(|()| shell.commit()),
         (Some(level), Some(_)) if level.entered().is_none() => Err("give either --file or a command".into()),
         (level, file) => {
-            session::run(shell, level.as_ref().and_then(|level| level.entered()), file.as_deref())
+            session::run(&mut shell, level.as_ref().and_then(|level| level.entered()), file.as_deref())
         }
     };
-    crate::exit_status("crm", if line.options.wait { done.and_then(|()| settle()) } else { done })
+    crate::exit_status("crm", done.and_then(|()| shell.wait()))
 }
 
 /// Waits until the cluster has nothing left to do. A CIB file has no cluster.

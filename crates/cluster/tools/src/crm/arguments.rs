@@ -99,7 +99,7 @@ pub const STATUS_VIEWS: [(&str, &str); 14] = [
 
 #[derive(Args, Clone, Copy)]
 pub struct Options {
-    /// Wait until the cluster has finished acting on the change; fail if a start, stop, promotion, move or standby has not had its effect
+    /// Wait until the cluster has finished acting on the change; fail if a start, stop, promotion, move or standby has not had its effect, or if an operation fails after `configure`
     #[arg(short, long)]
     pub wait: bool,
     /// Accept unknown agents and parameters, rename or erase resources that are running, and ask no questions

@@ -28,7 +28,7 @@ pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
         Configure::Verify => return verify(shell),
         Configure::Commit => return shell.commit(),
         Configure::Refresh => {
-            shell.keep_pending(0);
+            shell.discard_pending();
             return Ok(());
         }
         Configure::Edit(selection) => return edit(shell, &selection.words),

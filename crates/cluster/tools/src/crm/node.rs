@@ -40,9 +40,15 @@ pub fn run(command: &Node, options: Options) -> CommandResult {
 
 /// The manager answers before the fencing has begun, and the fencer once it has ended. Only the fencer takes an absent node.
 fn fence(node: &str, waits: bool) -> CommandResult {
-    if waits || manager::status()?.unclean.contains_key(node) {
-        let is_off = Snapshot::load()?.configuration().options.fence_action == "off";
-        let action = if is_off { "--fence" } else { "--reboot" };
+    let snapshot = Snapshot::load()?;
+    let is_unclean = snapshot.daemon().is_some_and(|status| status.unclean.contains_key(node));
+    let action = if snapshot.configuration().options.fence_action == "off" { "--fence" } else { "--reboot" };
+    if !is_unclean && !snapshot.is_fencing_enabled() {
+        let why =
+            format!("stonith-enabled is false; `stonith_admin {action} {node}` uses a fence device anyway");
+        return Err(why.into());
+    }
+    if waits || is_unclean {
         // Without a timeout of its own, the request has `stonith-timeout`, as the cluster's have.
         return delegate(stonith_admin, [action, node, "--timeout=0"].map(str::to_owned));
     }
@@ -75,7 +81,6 @@ fn or_local(names: &[String]) -> Result<Vec<String>, String> {
     }
 }
 
-/// Returns the nodes' names.
 /// A resource stops instead of moving if no other node can run it, as while the other disk of its mirror is incomplete.
 fn warn_of_outages(before: &Snapshot) -> CommandResult {
     let after = Snapshot::load()?;
@@ -87,6 +92,7 @@ fn warn_of_outages(before: &Snapshot) -> CommandResult {
     Ok(())
 }
 
+/// Returns the nodes' names.
 fn standby(words: &[String]) -> CommandResult<Vec<String>> {
     let (names, lifetime): (&[String], &str) = match words.split_last() {
         Some((last, names)) if ["reboot", "forever"].contains(&last.as_str()) => (names, last),

@@ -226,13 +226,15 @@ fn fail_count(attribute: &Attribute) -> CommandResult {
 }
 
 fn check_spelling(parameter: &Attribute, is_forced: bool) -> CommandResult {
-    let Some(value) = parameter.new_value()? else { return Ok(()) };
+    if matches!(parameter.access, Access::Show) {
+        return Ok(());
+    }
     let before = manager::query()?;
     let mut after = before.clone();
     find_resource(&mut after, &parameter.owner)?.set_pair(
         "instance_attributes",
         &parameter.name,
-        Some(value),
+        parameter.new_value()?,
     );
     spelling::check(&before, &after, is_forced)?.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
     Ok(())

@@ -2,6 +2,7 @@
 //!
 //! The consecutive `configure` commands of a script are stored as one change, whatever `commit` lines it has, and its
 //! first error ends it. At a terminal, each line is checked at once, and `commit` or leaving the level stores them.
+//! After a refused line, only `commit` does.
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
@@ -19,8 +20,8 @@ use crate::CommandResult;
 
 const CONFIGURE: Option<&str> = Some("configure");
 
-struct Session {
-    shell: Shell,
+struct Session<'a> {
+    shell: &'a mut Shell,
     /// `None` at the top.
     level: Option<&'static str>,
     is_interactive: bool,
@@ -38,7 +39,7 @@ enum Step {
     Exit,
 }
 
-pub fn run(shell: Shell, level: Option<&'static str>, file: Option<&str>) -> CommandResult {
+pub fn run(shell: &mut Shell, level: Option<&'static str>, file: Option<&str>) -> CommandResult {
     let is_interactive = file.is_none() && std::io::stdin().is_terminal();
     let is_configuration = level == CONFIGURE && !is_interactive;
     let mut session = Session { shell, level, is_interactive, is_configuration, has_ended: false };
@@ -47,16 +48,16 @@ pub fn run(shell: Shell, level: Option<&'static str>, file: Option<&str>) -> Com
     } else {
         let name = file.filter(|name| *name != "-").unwrap_or("standard input");
         let text = conf::decode(&read_file(file.unwrap_or("-"))?);
-        super::configure::refuse_if_cut_off(&session.shell, name, text.as_bytes())?;
+        super::configure::refuse_if_cut_off(session.shell, name, text.as_bytes())?;
         session.execute(name, text)?;
     }
     if is_configuration && session.shell.options().i_accept_data_loss {
         session.shell.stage(Edit::Define(Vec::new()));
     }
-    session.shell.commit()
+    session.shell.leave_configure()
 }
 
-impl Session {
+impl Session<'_> {
     fn converse(&mut self) -> CommandResult {
         while !self.has_ended
             && let Some(text) = self.prompt()?
@@ -68,7 +69,7 @@ impl Session {
             }
             if let Err(why) = result {
                 eprintln!("ERROR: {}", why.to_string().trim_end());
-                self.shell.keep_pending(count);
+                self.shell.refuse_line(count);
             }
         }
         Ok(())
@@ -102,12 +103,15 @@ impl Session {
                 Step::Statement(statement) => statements.push(statement),
                 Step::Help(text) => cli::print(text),
                 Step::Exit if !self.is_configuration => {
+                    if self.is_interactive {
+                        self.shell.leave_configure()?;
+                    }
                     self.has_ended = true;
                     break;
                 }
                 Step::Up | Step::Exit => {
                     if self.is_interactive {
-                        self.shell.commit()?;
+                        self.shell.leave_configure()?;
                     }
                     self.level = None;
                 }
@@ -117,8 +121,8 @@ impl Session {
                 Step::Command(level) => {
                     self.stage(&std::mem::take(&mut statements), &sources)?;
                     self.shell.run(&level)?;
-                    if self.shell.options().wait && self.shell.pending_count() == 0 {
-                        super::settle()?;
+                    if self.shell.pending_count() == 0 {
+                        self.shell.wait()?;
                     }
                 }
             }

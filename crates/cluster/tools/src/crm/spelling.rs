@@ -26,7 +26,7 @@ pub fn check(before: &Element, after: &Element, is_forced: bool) -> Result<Vec<S
     for (id, usage) in usages(after) {
         if let Some(mistake) = old.get(id).and_then(|old| lost_parameter(&usage, old)) {
             let list = if is_forced { &mut warnings } else { &mut refusals };
-            list.push(format!("{id}: {mistake}, and the new definition replaces the one that has it"));
+            list.push(format!("{id}: {mistake}, which this change removes"));
         }
         if let Some(mistake) = new_mistake(usage, old.get(id)) {
             let list = if mistake.is_misspelling() && !is_forced { &mut refusals } else { &mut warnings };
@@ -36,7 +36,7 @@ pub fn check(before: &Element, after: &Element, is_forced: bool) -> Result<Vec<S
     if refusals.is_empty() { Ok(warnings) } else { Err(Misspellings(refusals)) }
 }
 
-/// The required parameter that a redefinition leaves out. The resource would stop, and fail to start on every node.
+/// The required parameter that a redefinition leaves out, or that is deleted. The resource would stop, and fail to start on every node.
 fn lost_parameter(usage: &Usage, old: &Usage) -> Option<Mistake> {
     let has_lost_any = old.parameters.keys().any(|name| !usage.parameters.contains_key(name));
     if usage.agent != old.agent || !usage.is_complete || !has_lost_any {

@@ -81,7 +81,7 @@ impl Output {
         };
         let written = match self.options.file() {
             Some(_) if status != 0 && text.is_empty() => Ok(()),
-            Some(path) => std::fs::write(path, text),
+            Some(path) => super::write_private(path, &text),
             None => std::io::stdout().write_all(text.as_bytes()),
         };
         error.inspect(|error| eprintln!("{error}"));
