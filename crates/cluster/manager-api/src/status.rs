@@ -23,6 +23,9 @@ pub struct Status {
     /// Only replies on the local socket carry it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub silent: BTreeMap<String, Report>,
+    /// The absent nodes that a new coordinator may yet find unclean, once all members have reported.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unjudged: BTreeSet<String>,
     /// The nodes that the membership configuration lists.
     pub nodes: Vec<String>,
     /// Absent nodes that have to be fenced, with what was last seen there and has not been taken over.

@@ -16,6 +16,8 @@ use crate::resources::message::{Absent, CoordinatorMessage};
 /// What the coordinator has concluded in its view.
 #[derive(Default)]
 pub struct Verdict {
+    /// Until the verdict is reached, `holds` is empty although a node may have been lost.
+    is_reached: bool,
     accounted: Accounted,
     holds: Holds,
     /// When it could first act.
@@ -92,6 +94,7 @@ impl Term<'_> {
             absent.absence_states = states.iter().map(|(name, state)| (id_of(name), state.clone())).collect();
         }
         self.verdict.holds = holds;
+        self.verdict.is_reached = true;
         for follower in self.followers.values_mut().filter(|follower| follower.absences.is_some()) {
             if follower.sent_absent.as_ref() != Some(&absent) {
                 follower.send(&CoordinatorMessage::Absent(absent.clone()));
@@ -129,6 +132,14 @@ impl Term<'_> {
         };
         let absent = self.coordinator.node.names().filter(|(_, name)| !self.followers.contains_key(name));
         absent.map(|(node, name)| (name, best(node))).collect()
+    }
+
+    pub(super) fn unjudged_nodes(&self) -> BTreeSet<String> {
+        if self.verdict.is_reached {
+            return BTreeSet::new();
+        }
+        let states = self.pooled_states(false).into_iter();
+        states.filter(|(_, state)| *state <= AbsenceState::Lost).map(|(name, _)| name).collect()
     }
 
     /// Each member speaks for itself. Of an absent node, the report that it reads no slot wins.

@@ -219,6 +219,7 @@ impl Term<'_> {
             has_quorum: self.membership.has_write_lease || self.membership.is_quorate_until_fencing,
             reports: self.reports().map(|(name, latest)| (name.clone(), latest.report.clone())).collect(),
             silent: BTreeMap::new(),
+            unjudged: self.unjudged_nodes(),
             nodes: self.node_names(),
             // The member that is asked adds what it last saw on these nodes.
             unclean: self

@@ -29,7 +29,7 @@ pub struct PolledStatus {
     own: Report,
     /// The latest report of each node, also of one that has gone since.
     last_seen: BTreeMap<String, Report>,
-    /// The nodes that have been members ever since their report in `last_seen`.
+    /// The nodes that have been members ever since their report in `last_seen`, or whose absence is not judged yet.
     continuing: BTreeSet<String>,
     obstacles: BTreeMap<String, String>,
     /// By absent node, the primitives that it has left running.
@@ -53,7 +53,7 @@ impl PolledStatus {
     fn complete(&mut self, status: &mut Status, is_member: impl Fn(&str) -> bool) {
         self.last_seen.extend(status.reports.clone());
         self.continuing.extend(status.reports.keys().cloned());
-        self.continuing.retain(|node| is_member(node));
+        self.continuing.retain(|node| is_member(node) || status.unjudged.contains(node));
         for node in self.continuing.iter().filter(|node| !status.reports.contains_key(*node)) {
             status.silent.insert(node.clone(), self.last_seen[node].clone());
         }
@@ -338,6 +338,17 @@ fn check_failure(subject: &mut Subject, node: &str, instance: &Instance) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lost_node_keeps_its_last_report_until_it_is_judged() {
+        let mut polled = PolledStatus::new("b");
+        let reports =
+            BTreeMap::from([("a".to_owned(), Report::from([("db".to_owned(), Instance::default())]))]);
+        polled.complete(&mut Status { reports: reports.clone(), ..Status::default() }, |_| true);
+        let mut status = Status { unjudged: ["a".to_owned()].into(), ..Status::default() };
+        polled.complete(&mut status, |node| node == "b");
+        assert_eq!(status.silent, reports);
+    }
 
     #[test]
     fn a_resource_that_has_started_here_since_the_poll_has_left_its_former_node() {
