@@ -211,7 +211,8 @@ codes! {
     RESOURCE_UNMANAGED: Info "resource-unmanaged"
         "The cluster neither starts nor stops this resource, because of `maintenance-mode` or \
          `is-managed=false`."
-        "When the maintenance is over, reset that setting; see `crm configure show`.";
+        "When the maintenance is over, reset that setting; see `crm configure show`. If the resource has been removed from the \
+         configuration, stop it by hand and run `crm resource cleanup`.";
     LOCKSPACE_RECOVERING: Warning "lockspace-recovering"
         "The lockspace grants no locks while its members change. This normally takes a moment."
         "If it lasts, follow the advice on the node that is lost or unconnected. `dlm_tool ls` lists the members.";

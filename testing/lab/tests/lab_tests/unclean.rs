@@ -295,9 +295,14 @@ fn a_resource_whose_stop_has_failed_is_deleted_only_by_force() {
         "crm -w resource unmanage db && rm /run/db && mkdir /run/db && crm -w resource manage db",
     );
     lab.wait_until(TIMEOUT, "a", "crm -w resource stop db 2>&1 | grep -q 'its stop has failed'");
-    assert!(
-        lab.expect_status("b", "crm configure delete db", 1).contains("the stop of `db` has failed on a")
-    );
+    for (removal, status) in [
+        ("crm configure delete db", 1),
+        ("crm_resource -D -r db -t primitive", 107),
+        ("cibadmin -D -X '<primitive id=\"db\"/>'", 107),
+    ] {
+        assert!(lab.expect_status("b", removal, status).contains("the stop of `db` has failed on a"));
+    }
+    assert!(lab.expect_status("b", "crm_resource --force-start -r db", 107).contains("already active"));
     lab.inside("b", "crm configure show db && crm --force configure delete db");
     lab.wait_until(
         TIMEOUT,

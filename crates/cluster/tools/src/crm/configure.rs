@@ -7,7 +7,7 @@ use std::process::Command;
 
 use cluster_cib::Element;
 use cluster_cib::crm::{self, Position};
-use cluster_manager_api::{Condition, Level};
+use cluster_manager_api::Level;
 use cluster_model::Primitive;
 use conf::Sources;
 use jiff::ZonedDateTime;
@@ -55,9 +55,7 @@ pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
         }
         Configure::Delete { ids, force } => {
             if !force && !shell.options().force {
-                let snapshot = Snapshot::load()?;
-                refuse_if_stuck(&snapshot, ids)?;
-                refuse_if_unmanaged(&snapshot, ids)?;
+                refuse_if_unmanaged(&Snapshot::load()?, ids)?;
             }
             Edit::Delete(ids.clone())
         }
@@ -131,22 +129,6 @@ fn refuse_if_running(shell: &Shell, is_affected: impl Fn(&str) -> bool) -> Comma
         }
         if snapshot.is_running(id) {
             return Err(format!("`{id}` is running: stop it first, or use `crm --force`").into());
-        }
-    }
-    Ok(())
-}
-
-/// Only its constraints keep what a resource depends on from stopping or moving away under it.
-fn refuse_if_stuck(snapshot: &Snapshot, ids: &[String]) -> CommandResult {
-    for Primitive { id, .. } in ids.iter().flat_map(|id| snapshot.configuration().primitives_of(id)) {
-        for (node, report) in snapshot.daemon().iter().flat_map(|daemon| &daemon.reports) {
-            if report.get(id).is_some_and(|instance| instance.condition == Condition::Stuck) {
-                return Err(format!(
-                    "the stop of `{id}` has failed on {node}: stop it by hand and run `crm resource cleanup {id}` first, \
-                     or use `crm --force`"
-                )
-                .into());
-            }
         }
     }
     Ok(())

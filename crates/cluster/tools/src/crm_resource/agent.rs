@@ -197,9 +197,12 @@ fn configured_call(context: &Context<'_>, action: &Action<'_>) -> Result<Call, F
         );
         return Err(Failure::new(exit::UNSAFE, message));
     }
-    let is_risky =
-        ["start", "promote", "demote"].contains(&action.name) && context.clone_around(id).is_some();
-    if is_risky && !context.line.force && !context.places(id).is_empty() {
+    let places = context.places(id);
+    let is_risky = match context.clone_around(id) {
+        Some(_) => !places.is_empty(),
+        None => places.iter().any(|(other, _)| *other != node),
+    };
+    if is_risky && ["start", "promote", "demote"].contains(&action.name) && !context.line.force {
         let message = format!(
             "It is not safe to {} {id} here: the cluster claims it is already active; see --force",
             action.option

@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use cluster_cib::Element;
+use cluster_manager_api::Condition;
 use cluster_model::{Agent, Attributes, Configuration, Primitive, TargetRole, evaluate};
 use cluster_scheduler::{ActionKind, schedule};
 use jiff::ZonedDateTime;
@@ -81,11 +82,25 @@ impl Proposal<'_> {
             || paused.any(|node| instances.iter().any(|instance| instance.running_on.contains(&node.name)))
     }
 
+    /// A node on which the stop of the primitive `id` has failed.
+    fn node_of_failed_stop(&self, id: &str) -> Option<&String> {
+        let mut reports = self.snapshot.daemon()?.reports.iter();
+        let stuck =
+            reports.find(|(_, report)| report.get(id).is_some_and(|it| it.condition == Condition::Stuck));
+        stuck.map(|(node, _)| node)
+    }
+
     fn objection_to_removing(&self, removed: &Primitive) -> Option<String> {
         let id = &removed.id;
         // Only the id keeps the service from starting a second time, also under a name that is defined later.
         if let Some(it) = self.snapshot.unconfirmed(id).first() {
             return Some(format!("{it}: wait for that node and stop it first"));
+        }
+        // Only its constraints keep what it depends on from stopping or moving away under it.
+        if let Some(node) = self.node_of_failed_stop(id) {
+            return Some(format!(
+                "the stop of `{id}` has failed on {node}: stop it by hand and run `crm resource cleanup {id}` first"
+            ));
         }
         if !self.snapshot.is_running(id) {
             return None;

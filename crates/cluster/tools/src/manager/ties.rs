@@ -1,5 +1,5 @@
-//! Which storage a primitive is bound to share a node with, and to start after. A service that loses either tie may
-//! start without its data, at once or at the next failover, and write to a bare mount point.
+//! Which storage a primitive is bound to share a node with, to start after, and to stop before. A service that loses a tie may
+//! run without its data, at once or at the next failover, and write to a bare mount point.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,8 @@ type Pair<'a> = (&'a str, &'a str);
 pub struct Ties<'a> {
     configuration: &'a Configuration,
     colocations: Vec<Pair<'a>>,
-    orders: Vec<Pair<'a>>,
+    starts_after: Vec<Pair<'a>>,
+    stops_before: Vec<Pair<'a>>,
 }
 
 fn group_in(resource: &Resource) -> Option<&Group> {
@@ -46,6 +47,14 @@ fn pairs<'a>(configuration: &'a Configuration, follower: &str, leader: &str) -> 
 
 fn is_promotable(configuration: &Configuration, id: &str) -> bool {
     configuration.clone_around(id).is_some_and(|clone| clone.is_promotable)
+}
+
+/// The actions with which the resource `id` begins and ceases to serve others.
+fn serving_actions(configuration: &Configuration, id: &str) -> [OrderedAction; 2] {
+    match is_promotable(configuration, id) {
+        true => [OrderedAction::Promote, OrderedAction::Demote],
+        false => [OrderedAction::Start, OrderedAction::Stop],
+    }
 }
 
 /// Whether a colocation keeps its dependent on the node where the primary serves.
@@ -78,22 +87,36 @@ impl<'a> Ties<'a> {
                 &colocation.primary.resource,
             ));
         }
-        let mut orders = Vec::from_iter(neighbours(configuration, |group| group.is_ordered));
-        for order in &configuration.orders {
-            if order.kind != OrderKind::Mandatory || order.then.action != OrderedAction::Start {
-                continue;
-            }
-            for first in order.first.iter() {
-                let serving = match is_promotable(configuration, &first.resource) {
-                    true => OrderedAction::Promote,
-                    false => OrderedAction::Start,
-                };
-                if first.action == serving {
-                    orders.extend(pairs(configuration, &order.then.resource, &first.resource));
+        let mut starts_after = Vec::from_iter(neighbours(configuration, |group| group.is_ordered));
+        let mut stops_before = starts_after.clone();
+        for order in configuration.orders.iter().filter(|order| order.kind == OrderKind::Mandatory) {
+            let then = &order.then;
+            for first in &order.first {
+                let [serving, _] = serving_actions(configuration, &first.resource);
+                let [_, ending] = serving_actions(configuration, &then.resource);
+                let (stated, inverse, steps) =
+                    if (first.action, then.action) == (serving, OrderedAction::Start) {
+                        (
+                            &mut starts_after,
+                            &mut stops_before,
+                            pairs(configuration, &then.resource, &first.resource),
+                        )
+                    } else if (first.action, then.action) == (OrderedAction::Stop, ending) {
+                        (
+                            &mut stops_before,
+                            &mut starts_after,
+                            pairs(configuration, &first.resource, &then.resource),
+                        )
+                    } else {
+                        continue;
+                    };
+                if order.is_symmetrical {
+                    inverse.extend(&steps);
                 }
+                stated.extend(steps);
             }
         }
-        Self { configuration, colocations, orders }
+        Self { configuration, colocations, starts_after, stops_before }
     }
 
     /// The storage that `id` reaches by repeated steps from one primitive of a pair to the other.
@@ -123,18 +146,21 @@ impl<'a> Ties<'a> {
         self.storage(id, &Vec::from_iter(both_ways))
     }
 
-    /// Storage that `primitive` follows here, and that it may run away from or start before in `new`. `None` if it gets
+    /// Storage that `primitive` follows here, and that it may run away from, start before or stop after in `new`. `None` if it gets
     /// other storage there.
     pub fn storage_lost_in(&self, new: &Self, primitive: &'a Primitive) -> Option<&'a str> {
         let kept = new.storage_beside(&primitive.id);
         if !kept.is_subset(&self.storage_beside(&primitive.id)) {
             return None;
         }
-        let awaited_before = self.storage(&primitive.id, &self.orders);
-        let awaited = new.storage(&primitive.id, &new.orders);
-        self.storage_of(primitive).into_iter().find(|storage| {
-            !kept.contains(storage) || awaited_before.contains(storage) && !awaited.contains(storage)
-        })
+        let unordered = |old_steps: &[Pair<'a>], new_steps: &[Pair<'a>]| {
+            &self.storage(&primitive.id, old_steps) - &new.storage(&primitive.id, new_steps)
+        };
+        let mut lost = unordered(&self.starts_after, &new.starts_after);
+        lost.extend(unordered(&self.stops_before, &new.stops_before));
+        self.storage_of(primitive)
+            .into_iter()
+            .find(|storage| !kept.contains(storage) || lost.contains(storage))
     }
 }
 
@@ -191,6 +217,16 @@ mod tests {
             assert_eq!(lost(apart, &format!("{colocation}{AFTER}")).is_none(), binds, "{attributes}");
             assert!(lost(apart, &colocation).is_some(), "{attributes}");
         }
+    }
+
+    #[test]
+    fn an_order_must_hold_for_the_stop_too() {
+        let apart = r#"<group id="g">[fs Filesystem][ip IPaddr2]</group>[web anything]"#;
+        let start = r#"<rsc_colocation id="c" rsc="web" with-rsc="fs" score="INFINITY"/>
+            <rsc_order id="o" first="fs" then="web" symmetrical="false"/>"#;
+        let stop = r#"<rsc_order id="p" first="web" first-action="stop" then="fs" then-action="stop" symmetrical="false"/>"#;
+        assert!(lost(apart, start).is_some());
+        assert_eq!(lost(apart, &format!("{start}{stop}")), None);
     }
 
     #[test]
