@@ -227,6 +227,7 @@ fn a_resource_that_is_removed_while_its_node_is_away_is_stopped_there() {
     lab.wait_until(TIMEOUT, "b", "crm configure delete db 2>&1 | grep -q 'may still be active on a'");
     lab.inside("b", "crm --force configure delete db");
     lab.wait_until(TIMEOUT, "b", "lockstep status | grep -q 'db.*left running on a'");
+    assert!(lab.expect_status("b", "crm_resource --force-start -r db", 107).contains("already active"));
     cluster::daemon(&lab, "a", "cluster daemon");
     lab.wait_until(TIMEOUT, "b", "crm status | grep -q 'db.*ORPHANED Started a'");
     lab.wait_until(TIMEOUT, "b", "crm -w node ready a");

@@ -198,10 +198,11 @@ fn configured_call(context: &Context<'_>, action: &Action<'_>) -> Result<Call, F
         return Err(Failure::new(exit::UNSAFE, message));
     }
     let places = context.places(id);
-    let is_risky = match context.clone_around(id) {
+    let is_active = match context.clone_around(id) {
         Some(_) => !places.is_empty(),
         None => places.iter().any(|(other, _)| *other != node),
     };
+    let is_risky = is_active || !context.snapshot.unconfirmed(id).is_empty();
     if is_risky && ["start", "promote", "demote"].contains(&action.name) && !context.line.force {
         let message = format!(
             "It is not safe to {} {id} here: the cluster claims it is already active; see --force",

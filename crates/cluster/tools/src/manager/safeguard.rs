@@ -169,10 +169,10 @@ impl Proposal<'_> {
         };
         self.new.primitives().filter(may_run).find_map(|primitive| {
             let storage = old_ties.storage_lost_in(&new_ties, primitive)?;
+            let id = &primitive.id;
             Some(format!(
-                "`{}` could then run without the data in `{storage}`: give it new constraints in the same change, \
-                 or stop it first",
-                primitive.id
+                "`{id}` could then run without the data in `{storage}`: give it new constraints in the same change, \
+                 or stop it first with `crm resource stop {id}`"
             ))
         })
     }
