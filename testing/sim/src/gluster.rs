@@ -24,7 +24,6 @@ mod mount;
 mod path_walk;
 mod replicas;
 mod runner;
-mod scoping;
 mod script;
 mod shape;
 mod shards;

@@ -11,7 +11,7 @@ const ORDERS: &[Order<'_>] = &[(
     &[
         // Values and formats.
         "errno", "keys", "shard_names", "brick_set", "quorum", "state", "hash", "layout", "lock_ranges",
-        "bursts", "graph", "dht_options", "claims", "detach", "scope",
+        "bursts", "graph", "dht_options", "claims", "detach",
         // Connections, and what the environment provides.
         "reply", "payload", "session", "transport", "spawner", "buffer_store", "connection_snapshot",
         // What replication and dispersal share.

@@ -6,8 +6,6 @@
 use gluster_format::Gfid;
 use parking_lot::Mutex;
 
-use crate::scope;
-
 /// Stands for every inode in a deferred operation. It does not cover write-behind.
 pub(crate) const ALL: Gfid = [0; 16];
 
@@ -33,7 +31,6 @@ impl Drop for Exclusion<'_> {
 
 impl Admission {
     pub fn exclude(&self, gfid: Gfid) -> Exclusion<'_> {
-        scope::check(&gfid);
         self.0.lock().excluded.push(gfid);
         Exclusion(self, gfid)
     }

@@ -45,7 +45,6 @@ pub struct FileSystem {
     quick_read: Option<QuickRead>,
     holds: Arc<Holds>,
     tree_removals: Mutex<TreeRemovals>,
-    keeps_to_scopes: bool,
 }
 
 // The sharding layer's futures are boxed, so that they do not enlarge those of an unsharded volume.
@@ -60,17 +59,8 @@ impl FileSystem {
             Gate::new(Layers::new(Arc::clone(&volume), sharding.clone()), graph.writes_behind, resources);
         let quick_read = (graph.prefetches_files && !graph.is_sharded())
             .then(|| QuickRead::new(Arc::clone(&volume), spawner.clone()));
-        let keeps_to_scopes =
-            resources.defers_after.is_none() && volume.subvolumes().iter().all(|set| !set.hides_bricks());
         let holds = Holds::new(Arc::clone(&volume), spawner.clone());
-        Self { volume, sharding, gate, quick_read, holds, tree_removals: Mutex::default(), keeps_to_scopes }
-    }
-
-    /// Whether lookup, create, mkdir, unlink, and operations on an inode's data and attributes, may run as a
-    /// [`ScopedTask`](crate::ScopedTask) that begins with their directory or file. Deferral and dispersal order
-    /// operations across inodes.
-    pub const fn keeps_to_scopes(&self) -> bool {
-        self.keeps_to_scopes
+        Self { volume, sharding, gate, quick_read, holds, tree_removals: Mutex::default() }
     }
 
     pub fn sharding_state(&self) -> Option<TranslatorState> {

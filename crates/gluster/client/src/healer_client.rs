@@ -7,7 +7,7 @@ use futures_channel::oneshot;
 use futures_util::future::join_all;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    ANONYMOUS_FD, Effect, Entry, EntryPlus, FTruncate, GetXattr, Listing, Lookup, OpenDir, OpenedFd, PrePost,
+    ANONYMOUS_FD, Entry, EntryPlus, FTruncate, GetXattr, Listing, Lookup, OpenDir, OpenedFd, PrePost,
     ReadDir, Release, Rename, Request, RmDir, Unlink, Values,
 };
 use gluster_format::iatt::Iatt;
@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
-use crate::{Errno, Payload, RawReply, Result, Transport, scope};
+use crate::{Errno, Payload, RawReply, Result, Transport};
 
 /// The pid `GF_CLIENT_PID_SELF_HEALD`, for calls that create an inode. Upstream's bricks need it for their
 /// changelog, and to accept the requested gfid.
@@ -126,9 +126,6 @@ impl HealerClient {
 
 impl<E: Endpoint> HealerClient<E> {
     pub async fn call(&self, request: Request<'_>) -> Result<RawReply> {
-        if request.footprint().is_some_and(|it| matches!(it.effect, Effect::Changes | Effect::Locks)) {
-            scope::include_all().await;
-        }
         let creates = matches!(request, Request::MkNod(_) | Request::MkDir(_));
         let pid = if creates { SELF_HEALD_PID } else { HEALER_PID };
         RawReply::receive(self.0.send(&Caller { pid, ..Caller::default() }, request)).await

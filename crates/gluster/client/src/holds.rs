@@ -15,7 +15,7 @@ use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
 use crate::inode::{FILE, SYMBOLIC_LINK};
-use crate::{Handle, Inode, Result, Spawner, Volume, scope};
+use crate::{Handle, Inode, Result, Spawner, Volume};
 
 /// A hold lasts for one to two of these periods.
 pub const HOLD_PERIOD: Duration = Duration::from_secs(3);
@@ -140,7 +140,6 @@ impl Holds {
 
     async fn release(&self, holds: Vec<Hold>) {
         for file in holds.into_iter().filter_map(|hold| hold.file) {
-            scope::include(file.inode.gfid).await;
             self.volume.descriptors().release(&file).await;
         }
     }

@@ -16,7 +16,6 @@ use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
 use crate::layout::Layout;
-use crate::scope;
 
 pub(crate) use handle::Fds;
 pub use handle::Handle;
@@ -84,7 +83,6 @@ impl Inode {
 
     /// Checks what the previous step has left.
     fn ctx(&self) -> MutexGuard<'_, InodeCtx> {
-        scope::check(&self.gfid);
         let ctx = self.ctx.lock();
         debug_assert!(self.is_directory() || ctx.layout.is_none() && ctx.last_attributes.is_none());
         debug_assert!(has_unique_keys(&ctx.readable) && has_unique_keys(&ctx.eager_locks));
@@ -116,13 +114,11 @@ impl Inode {
     }
 
     pub(crate) fn handles(&self) -> Vec<Arc<Handle>> {
-        scope::check(&self.gfid);
         let handles = self.handles.lock();
         handles.iter().filter_map(Weak::upgrade).collect()
     }
 
     pub(crate) fn register_handle(&self, handle: &Arc<Handle>) {
-        scope::check(&self.gfid);
         let handles = &mut self.handles.lock();
         handles.retain(|known| known.strong_count() > 0);
         debug_assert!(std::ptr::eq(&*handle.inode, self), "the file is open on another inode");
@@ -137,9 +133,8 @@ impl Inode {
         self.ctx().subvolume = subvolume;
     }
 
-    /// Any task may ask, because the name can be outdated anyway.
     pub(crate) fn name(&self) -> Option<(Gfid, Vec<u8>)> {
-        self.ctx.lock().name.clone()
+        self.ctx().name.clone()
     }
 
     pub(crate) fn set_name(&self, parent: Gfid, name: &[u8]) {
@@ -191,7 +186,6 @@ impl Inode {
     }
 
     pub(crate) fn shard_state<T: Any + Default + Send + Sync>(&self) -> &T {
-        scope::check(&self.gfid);
         self.shard.get_or_init(|| Arc::<T>::default()).downcast_ref().expect("only sharding uses this slot")
     }
 
@@ -266,7 +260,6 @@ impl InodeTable {
     /// Finds or creates the inode `gfid`, and records that it was just seen on `subvolume`. An entry of
     /// another file type is replaced.
     pub fn get_or_insert(&self, gfid: Gfid, mode: u32, subvolume: usize) -> Arc<Inode> {
-        scope::check(&gfid);
         let mut all = self.0.lock();
         if let Some(known) = all.get(&gfid).and_then(Weak::upgrade).filter(|known| known.kind == kind(mode)) {
             known.set_subvolume(subvolume);

@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
 use crate::inode::{FILE, kind};
-use crate::{Inode, LogicalTime, ReadBytes, Spawner, Volume, scope};
+use crate::{Inode, LogicalTime, ReadBytes, Spawner, Volume};
 
 const FILE_BYTES_MAX: u32 = 64 << 10;
 const LISTED_MAX: usize = 8192;
@@ -108,9 +108,6 @@ impl QuickRead {
     /// Serves a read from prefetched data if possible, and prefetches the files that follow this one.
     pub async fn read(&self, inode: &Inode, offset: u64, size: u32) -> Option<ReadBytes> {
         let following = self.state().order.note_read(&inode.gfid);
-        if !following.is_empty() {
-            scope::include_all().await;
-        }
         following.iter().filter_map(|gfid| self.volume.cached_inode(gfid)).for_each(|it| self.fetch(it));
         let Fetch { since, epoch, subvolume, contents } = self.state().fetched.get(&inode.gfid)?.clone();
         let contents = contents.await.ok()?;
@@ -132,7 +129,7 @@ impl QuickRead {
         let fetch = Fetch { since, epoch, subvolume: inode.subvolume(), contents: receiver.shared() };
         self.state().fetched.put(inode.gfid, fetch);
         let volume = Arc::clone(&self.volume);
-        self.spawner.spawn_for(inode.gfid, async move || {
+        self.spawner.spawn(async move || {
             // The application's own read reports any error.
             if let Ok(read) =
                 volume.reader().read(&Caller::default(), (&inode, None), 0, FILE_BYTES_MAX + 1).await

@@ -32,7 +32,6 @@ use gluster_format::{Gfid, Malformed};
 
 use crate::keys::{BEFORE_POST_OP, DIRTY};
 use crate::reply::RawReply;
-use crate::scope;
 use cache::Cache;
 use locks::Locks;
 use sweep::Sweep;
@@ -113,15 +112,6 @@ pub struct Session {
     valid_until: Duration,
 }
 
-fn check_scope(request: &Request<'_>) {
-    if cfg!(debug_assertions)
-        && let Some(footprint) = request.footprint()
-        && matches!(footprint.effect, Effect::Changes | Effect::Locks)
-    {
-        footprint.inodes().for_each(|gfid| scope::check(&gfid));
-    }
-}
-
 impl Session {
     /// How often to send a [`CompoundPurpose::Renewal`], unless [`Session::is_idle`].
     pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
@@ -152,7 +142,6 @@ impl Session {
         caller: &Caller<'_>,
         request: &Request<'_>,
     ) -> Option<RawReply> {
-        check_scope(request);
         if self.locks.release(caller, request) {
             return Some(replies::success(()));
         }

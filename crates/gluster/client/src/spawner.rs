@@ -4,9 +4,6 @@
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt, StreamExt};
-use gluster_format::Gfid;
-
-use crate::scope;
 
 type Start = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
 
@@ -25,15 +22,6 @@ impl Spawner {
     pub(crate) fn spawn<F: Future<Output = ()> + 'static>(&self, start: impl FnOnce() -> F + Send + 'static) {
         // This fails only when the process is ending.
         let _ = self.0.unbounded_send(Box::new(|| start().boxed_local()));
-    }
-
-    /// Like [`Self::spawn`], for a task that keeps to its [scope](crate::Scope), which begins with `inode`.
-    pub(crate) fn spawn_for<F: Future<Output = ()> + 'static>(
-        &self,
-        inode: Gfid,
-        start: impl FnOnce() -> F + Send + 'static,
-    ) {
-        scope::spawn_for(inode, start, |start| self.spawn(start));
     }
 }
 

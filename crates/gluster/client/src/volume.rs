@@ -64,7 +64,7 @@ use crate::layout::Layout;
 use crate::lock_ranges::METADATA_START;
 use crate::replicate::{Loc, Lock, LookupResult, Replicate, Transaction, TransactionType};
 use crate::subvolume::Subvolume;
-use crate::{Errno, Graph, Result, TranslatorState, Transport, scope};
+use crate::{Errno, Graph, Result, TranslatorState, Transport};
 use disk_usage::Space;
 use namespace_locks::NamespaceLocks;
 use rename::HashedEntry;
@@ -176,8 +176,7 @@ impl Volume {
         }
     }
 
-    async fn register_inode(&self, at: usize, found: &LookupResult) -> Arc<Inode> {
-        scope::include(found.attributes.gfid).await;
+    fn register_inode(&self, at: usize, found: &LookupResult) -> Arc<Inode> {
         let inode = self.inodes.get_or_insert(found.attributes.gfid, found.attributes.mode, at);
         inode.set_readable(at, Some(found.readable));
         inode.set_requested_xattrs(&found.requested);
@@ -196,7 +195,6 @@ impl Volume {
     /// by an outdated layout.
     async fn layout(&self, caller: &Caller<'_>, directory: &Inode) -> Result<Arc<Layout>> {
         ensure(directory.is_directory(), Errno::NOTDIR)?;
-        scope::include(directory.gfid).await;
         let is_fresh = !self.is_distributed() || directory.layout_read_s() == self.transport.now().0;
         // The layout was read while a subvolume was unreachable that has returned since.
         let can_fill_hole = |layout: &Layout| {

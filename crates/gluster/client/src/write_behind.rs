@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use crate::admission::Admission;
 use crate::delegations::Delegations;
 use crate::inode::SPECIAL_MODE_BITS;
-use crate::{BufferStore, Errno, Handle, Inode, Resources, Result, SetAttributes, Spawner, scope};
+use crate::{BufferStore, Errno, Handle, Inode, Resources, Result, SetAttributes, Spawner};
 use change::{Change, Operation, Origin};
 use queue::Queue;
 use walks::Walks;
@@ -83,7 +83,6 @@ impl WriteBehind {
     }
 
     fn with_queue<T>(&self, gfid: &Gfid, act: impl FnOnce(&mut Queue) -> T) -> Option<T> {
-        scope::check(gfid);
         self.queues.lock().get_mut(gfid).map(act)
     }
 
@@ -218,7 +217,7 @@ impl WriteBehind {
         };
         queues.insert(gfid, queue);
         let (this, inode, at) = (Arc::clone(self), Arc::clone(inode), inode.subvolume());
-        self.spawner.spawn_for(gfid, async move || {
+        self.spawner.spawn(async move || {
             this.flush(&inode, this.layers.volume().subvolumes()[at].delegations()).await
         });
         Some(expected)

@@ -73,8 +73,6 @@ pub enum Setting {
     Port(u16),
     /// `use-readdirp=`: whether a listing also gives the kernel the attributes of its entries.
     ReadDirPlus(bool),
-    /// `request-threads=`: the threads that share the requests under load.
-    RequestThreads(u8),
     /// `no-root-squash=`: whether to act as an internal client, which bricks do not squash if they trust it.
     SquashExempt(bool),
     /// `secure-mgmt`: whether connections to glusterd use TLS.

@@ -149,12 +149,6 @@ pub static TABLE: Table<Setting> = Table::new(&[
         |value| own(Setting::CopyThreads(value.parse().map_err(|_| "a number from 0 to 255")?)),
     ),
     Row::implemented(
-        "request-threads=NUMBER",
-        "Threads that share the requests on different files under load (default: half the processors if there are \
-         eight or more, at most 16)",
-        |value| own(Setting::RequestThreads(value.parse().map_err(|_| "a number from 0 to 255")?)),
-    ),
-    Row::implemented(
         "io_uring",
         "Use FUSE over io_uring; the mount then does not survive its daemon. Needs \
          /sys/module/fuse/parameters/enable_uring",
@@ -250,6 +244,7 @@ pub static TABLE: Table<Setting> = Table::new(&[
     Row::no_effect("mem-accounting", DIAGNOSTICS),
     Row::no_effect("process-name=NAME", "it only labels the process"),
     Row::no_effect("reader-thread-count=NUMBER", THREADS),
+    Row::no_effect("request-threads=NUMBER", THREADS),
     Row::no_effect("resolve-gids", "it lifts a limit of 32 groups that this client does not have"),
     Row::no_effect("volfile-check", "the volfile always comes from a server or from the named file"),
     Row::no_effect("volume-id=NAME", "the source names the volume, and wins in the original too"),

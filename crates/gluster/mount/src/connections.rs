@@ -216,7 +216,7 @@ impl BrickConnections {
     /// Sends the calls that have waited for a renewal of the term.
     pub fn send_queued(&self) {
         for connection in self.open_connections() {
-            self.reactor.flush_next_turn(connection);
+            self.reactor.flush_soon(connection);
         }
     }
 

@@ -3,7 +3,6 @@
 //! They always take the large transfers. While the reactor is overloaded, they make all its system calls for sockets and
 //! /dev/fuse. They never decide anything, so the client's code sees one order of events, as in the simulation.
 
-use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -21,11 +20,6 @@ const THREADS_FOR_ALL_MIN: usize = 3;
 /// How many small jobs share the cost of waking a thread.
 const BATCH_MAX: usize = 16;
 
-thread_local! {
-    /// Whether a request thread has a backlog. Any other thread goes by the reactor's load.
-    static HAS_BACKLOG: Cell<Option<bool>> = const { Cell::new(None) };
-}
-
 type Job = Box<dyn FnOnce() + Send>;
 
 /// Keeps malloc from returning the buffer of each transfer to the kernel. Its page faults cost as much as the copy.
@@ -41,7 +35,7 @@ fn keep_freed_memory() {
 struct Pool {
     jobs: Sender<Job>,
     threads: usize,
-    is_overloaded: AtomicBool,
+    takes_all: AtomicBool,
     batch: Mutex<Vec<Job>>,
 }
 
@@ -59,7 +53,7 @@ impl Copiers {
             let work = move || std::iter::from_fn(|| jobs.lock().recv().ok()).for_each(|job| job());
             std::thread::Builder::new().name("copier".to_owned()).spawn(work)?;
         }
-        let pool = Pool { jobs, threads, is_overloaded: AtomicBool::new(false), batch: Mutex::default() };
+        let pool = Pool { jobs, threads, takes_all: AtomicBool::new(false), batch: Mutex::default() };
         Ok(Self((threads > 0).then(|| Arc::new(pool))))
     }
 
@@ -69,19 +63,13 @@ impl Copiers {
 
     pub fn set_overloaded(&self, is_overloaded: bool) {
         if let Some(pool) = &self.0 {
-            pool.is_overloaded.store(is_overloaded, Relaxed);
+            pool.takes_all.store(is_overloaded && pool.threads >= THREADS_FOR_ALL_MIN, Relaxed);
         }
-    }
-
-    /// Takes the place of the reactor's load, for the calling thread.
-    pub fn set_backlog(has_backlog: bool) {
-        HAS_BACKLOG.set(Some(has_backlog));
     }
 
     /// Whether the threads take transfers of any size.
     pub fn take_all(&self) -> bool {
-        let pool = self.0.as_ref().filter(|pool| pool.threads >= THREADS_FOR_ALL_MIN);
-        pool.is_some_and(|pool| HAS_BACKLOG.get().unwrap_or_else(|| pool.is_overloaded.load(Relaxed)))
+        self.0.as_ref().is_some_and(|pool| pool.takes_all.load(Relaxed))
     }
 
     /// Whether the threads take a transfer of this size.
@@ -93,7 +81,7 @@ impl Copiers {
         self.pool().jobs.send(Box::new(job)).expect("the threads are running");
     }
 
-    /// Like [`Self::run`], but a small job waits for others, until the caller's thread has polled its tasks.
+    /// Like [`Self::run`], but a small job waits for others, until the reactor has polled its tasks.
     pub fn run_soon(&self, bytes: usize, job: impl FnOnce() + Send + 'static) {
         if bytes >= BYTES_MIN {
             return self.run(job);

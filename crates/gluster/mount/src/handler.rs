@@ -26,7 +26,6 @@ mod second_attempts;
 mod shrinking;
 mod snapshot_requests;
 mod sorted_names;
-mod spreading;
 mod stable_listing;
 mod timeouts;
 mod xattrs;
@@ -114,7 +113,7 @@ struct Open<T> {
     handle: T,
 }
 
-/// The FUSE file system of one mount. [`Self::serve`] runs as a task for each request.
+/// The FUSE file system of one mount. The reactor runs [`Self::serve`] as a task for each request.
 ///
 /// Node IDs, file handles, listing positions and locks are mirrored in shared memory, so that a successor
 /// process can take over the mount.
@@ -123,7 +122,6 @@ pub struct Handler {
     /// refer to their own graph.
     current: RwLock<Arc<FileSystem>>,
     is_distributed: AtomicBool,
-    keeps_to_scopes: AtomicBool,
     hold: Hold,
     shrinking: Shrinking,
     connections: Arc<BrickConnections>,
@@ -195,7 +193,6 @@ impl Handler {
             // Only the reactor can commit a reply to the ring.
             copiers: if has_ring { Copiers::default() } else { connections.reactor.copiers() },
             is_distributed: volume.is_distributed().into(),
-            keeps_to_scopes: volume.keeps_to_scopes().into(),
             current: RwLock::new(volume),
             hold: Hold::default(),
             shrinking: Shrinking::default(),

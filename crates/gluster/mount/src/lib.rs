@@ -7,7 +7,7 @@
 //! (`management`, `volfile`), connects to every brick (`connections`), and answers FUSE requests (`handler`)
 //! by calling [`gluster_client::FileSystem`].
 //!
-//! *Invariant:* requests run as tasks (`reactor`) that must not block, and no two run on one inode at the same time.
+//! *Invariant:* requests run as tasks on one thread (`reactor`), and must not block it.
 
 mod blocking;
 mod connections;

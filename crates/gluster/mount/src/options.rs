@@ -68,8 +68,6 @@ pub struct MountRequest {
     pub burst_length: Option<u32>,
     /// `copy-threads`.
     pub copy_threads: usize,
-    /// `request-threads`.
-    pub request_threads: usize,
     /// `io_uring`.
     pub over_io_uring: bool,
     /// `background-qlen`: the most background requests that the kernel keeps outstanding.
@@ -109,7 +107,6 @@ impl MountRequest {
         } else {
             Source::parse(source).ok_or_else(|| InvalidSource(source.to_owned()))?
         };
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let mut request = Self {
             source: source.to_owned(),
             servers: servers.into_iter().map(str::to_owned).collect(),
@@ -150,8 +147,7 @@ impl MountRequest {
             is_dry,
             cache_bytes: supervisor::mount::memory_budget(80 << 20, 16) as usize,
             burst_length: None,
-            copy_threads: (cores - 1).min(4),
-            request_threads: if cores < 8 { 0 } else { (cores / 2).min(16) },
+            copy_threads: std::thread::available_parallelism().map_or(0, |cores| (cores.get() - 1).min(4)),
             over_io_uring: false,
             background_requests: 64,
             congestion_threshold: None,
@@ -211,7 +207,6 @@ impl MountRequest {
             Setting::DeferEntriesAfter(count) => self.burst_length = Some(count),
             Setting::ConnectTimeout(time) => self.connect_timeout = Some(time),
             Setting::CopyThreads(count) => self.copy_threads = count.into(),
-            Setting::RequestThreads(count) => self.request_threads = count.into(),
             Setting::DeferConnect => self.defers_connect = true,
             Setting::DirectIo(is_on) => self.options.direct_io = is_on,
             Setting::EntryTimeout(time) => self.options.entry_timeout = time,

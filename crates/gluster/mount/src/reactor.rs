@@ -1,11 +1,9 @@
 //! The mount's executor: one thread that acts on FUSE requests and brick replies, and polls all tasks.
 //!
-//! Waking another thread costs more than most requests do. Only while this one is overloaded does it leave system calls
-//! to `copiers`, and requests to `request_threads`. Tasks must not block.
+//! Waking another thread costs more than most requests do, so this one also makes the system calls, unless `copiers`
+//! take them. Tasks must not block.
 
 mod load;
-mod request_threads;
-mod turns;
 mod watches;
 
 use std::collections::BTreeMap;
@@ -21,15 +19,13 @@ use futures_channel::oneshot;
 use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
-use gluster_client::{Scope, Task};
+use gluster_client::Task;
 use parking_lot::Mutex;
 use rustix::event::epoll::{self, Event};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
 
 use crate::copiers::Copiers;
 use load::Load;
-pub use request_threads::{Origin, RequestThreads};
-use turns::{Turn, Turns};
 use watches::Watches;
 
 /// How long to busy-poll after an event. An application's next request, or a nearby brick's reply, often
@@ -40,12 +36,6 @@ const SPIN: Duration = Duration::from_micros(100);
 /// for the other's whole time slice, whereas a sleeping one is woken ahead of it.
 const CROWDED: Duration = Duration::from_millis(1);
 const CROWDED_PAUSE: Duration = Duration::from_millis(50);
-
-const STACK_BYTES: usize = 16 << 20;
-
-/// Long timers end on a multiple of this, so that many share one wake-up.
-const LONG_TIMER: Duration = Duration::from_secs(1);
-const LONG_TIMER_STEP_MS: u64 = 8;
 
 /// A callback that spawns a task, which need not be `Send`, on the reactor's thread.
 pub type Start<'a> = &'a mut dyn FnMut(LocalBoxFuture<'static, ()>);
@@ -85,14 +75,9 @@ struct Registrations {
 pub struct Reactor {
     watches: Watches,
     copiers: OnceLock<Copiers>,
-    request_threads: OnceLock<RequestThreads>,
-    turns: Arc<Turns>,
-    started_at: Instant,
     /// An eventfd that wakes the reactor from `epoll_wait`.
     wakeup: OwnedFd,
     has_work: AtomicBool,
-    has_woken_tasks: AtomicBool,
-    is_overloaded: AtomicBool,
     is_asleep: AtomicBool,
     has_ended: AtomicBool,
     registrations: Mutex<Registrations>,
@@ -100,7 +85,6 @@ pub struct Reactor {
 
 impl Wake for Reactor {
     fn wake(self: Arc<Self>) {
-        self.has_woken_tasks.store(true, SeqCst);
         self.notify();
     }
 }
@@ -118,56 +102,23 @@ impl Reactor {
     pub fn start() -> io::Result<Arc<Self>> {
         let wakeup = eventfd(0, EventfdFlags::CLOEXEC)?;
         let watches = Watches::new(&wakeup)?;
-        let reactor = Arc::new(Self {
-            watches,
-            copiers: OnceLock::new(),
-            request_threads: OnceLock::new(),
-            turns: Arc::default(),
-            started_at: Instant::now(),
-            wakeup,
-            has_work: false.into(),
-            has_woken_tasks: false.into(),
-            is_overloaded: false.into(),
-            is_asleep: false.into(),
-            has_ended: false.into(),
-            registrations: Mutex::default(),
-        });
+        let (copiers, has_work, is_asleep, has_ended, registrations) = Default::default();
+        let reactor =
+            Arc::new(Self { watches, copiers, wakeup, has_work, is_asleep, has_ended, registrations });
         let running = Arc::clone(&reactor);
         std::thread::Builder::new()
             .name("reactor".to_owned())
-            .stack_size(STACK_BYTES)
+            .stack_size(16 << 20)
             .spawn(move || running.run())?;
         Ok(reactor)
     }
 
-    /// Starts threads for the transfers of future sources, and for requests.
+    /// Starts threads for the transfers of future sources.
     ///
     /// # Errors
     /// If a thread cannot be created.
-    pub fn start_threads(&self, copiers: usize, request_threads: usize) -> io::Result<()> {
-        let _ = self.copiers.set(Copiers::start(copiers)?);
-        if request_threads > 0 {
-            let _ = self.request_threads.set(RequestThreads::start(
-                request_threads,
-                &self.turns,
-                &self.copiers(),
-            )?);
-        }
-        Ok(())
-    }
-
-    pub fn request_threads(&self) -> Option<&RequestThreads> {
-        self.request_threads.get()
-    }
-
-    /// The threads that take new requests, if there are any and the reactor is overloaded.
-    pub fn relief(&self) -> Option<&RequestThreads> {
-        self.request_threads().filter(|_| self.is_overloaded.load(SeqCst))
-    }
-
-    /// Keeps the request threads from running any task until the result is dropped.
-    pub fn exclude_request_threads(&self) -> Option<Turn<'_>> {
-        self.request_threads().map(|_| self.turns.take(&Scope::ALL))
+    pub fn start_copiers(&self, count: usize) -> io::Result<()> {
+        Copiers::start(count).map(|copiers| drop(self.copiers.set(copiers)))
     }
 
     pub fn copiers(&self) -> Copiers {
@@ -204,16 +155,9 @@ impl Reactor {
         self.watches.remove(source);
     }
 
-    /// Has [`Source::flush`] called once, when all tasks of the calling thread are idle, so that what they have
+    /// Makes the event loop call [`Source::flush`] once, when all tasks are idle, so that what they have
     /// queued on `source` is sent in one batch.
     pub fn flush_soon(&self, source: Arc<dyn Source>) {
-        if let Some(source) = request_threads::flush_soon(source) {
-            self.flush_next_turn(source);
-        }
-    }
-
-    /// Has the reactor's thread call [`Source::flush`] once.
-    pub fn flush_next_turn(&self, source: Arc<dyn Source>) {
         self.registrations.lock().to_flush.push(source);
         self.notify();
     }
@@ -237,16 +181,8 @@ impl Reactor {
     /// Returns a receiver that completes after `duration`.
     pub fn after(&self, duration: Duration) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
-        let mut due = Instant::now() + duration;
-        if duration >= LONG_TIMER {
-            let ms = (due - self.started_at).as_millis() as u64 + 1;
-            due = self.started_at + Duration::from_millis(ms.next_multiple_of(LONG_TIMER_STEP_MS));
-        }
-        let timers = &mut self.registrations.lock().timers;
-        if timers.first_key_value().is_none_or(|(first, _)| due < *first) {
-            self.notify();
-        }
-        timers.entry(due).or_default().push(sender);
+        self.registrations.lock().timers.entry(Instant::now() + duration).or_default().push(sender);
+        self.notify();
         receiver
     }
 
@@ -254,7 +190,7 @@ impl Reactor {
         let (mut tasks, mut events) = (FuturesUnordered::new(), Vec::with_capacity(64));
         let waker = Waker::from(Arc::clone(self));
         let [mut spins_from, mut turn_began] = [Instant::now(); 2];
-        let (mut load, mut idle_tasks) = (Load::new(turn_began), 0);
+        let mut load = Load::new(turn_began);
         while !self.has_ended.load(SeqCst) {
             self.has_work.store(false, SeqCst);
             let mut registrations = self.registrations.lock();
@@ -269,21 +205,14 @@ impl Reactor {
             drop(registrations);
             received.into_iter().for_each(|source| source.ready(&mut |task| tasks.push(task)));
             to_poll.into_iter().for_each(|source| poll(source, &mut |task| tasks.push(task)));
-            self.request_threads().inspect(|threads| threads.submit());
-            if self.has_woken_tasks.swap(false, SeqCst) || tasks.len() > idle_tasks {
-                let _turn = self.exclude_request_threads();
-                while let Poll::Ready(Some(())) = tasks.poll_next_unpin(&mut Context::from_waker(&waker)) {}
-                idle_tasks = tasks.len();
-            }
+            while let Poll::Ready(Some(())) = tasks.poll_next_unpin(&mut Context::from_waker(&waker)) {}
             let to_flush = std::mem::take(&mut self.registrations.lock().to_flush);
             to_flush.into_iter().for_each(Source::flush);
             self.copiers.get().inspect(|copiers| copiers.submit());
             load.record_turn(turn_began, Instant::now());
             self.wait(&mut events, next_timer, &mut spins_from);
             turn_began = Instant::now();
-            let is_overloaded = load.is_overloaded(turn_began);
-            self.is_overloaded.store(is_overloaded, SeqCst);
-            self.copiers.get().inspect(|copiers| copiers.set_overloaded(is_overloaded));
+            self.copiers.get().inspect(|copiers| copiers.set_overloaded(load.is_overloaded(turn_began)));
             for source in events.drain(..).filter_map(|event| self.watches.source_of(event)) {
                 match self.copiers.get().filter(|copiers| copiers.take_all() && source.can_receive_ahead()) {
                     Some(copiers) => self.receive_on(copiers, source),
@@ -314,8 +243,8 @@ impl Reactor {
                 .is_ok_and(|count| count > 0)
         };
         let begun = Instant::now();
-        // Other threads deliver in batches, and need the processors more.
-        let may_spin = !self.copiers.get().is_some_and(Copiers::take_all) && self.relief().is_none();
+        // Copiers deliver in batches, and need the processors more.
+        let may_spin = !self.copiers.get().is_some_and(Copiers::take_all);
         while may_spin && begun >= *spins_from && begun.elapsed() < SPIN || self.has_work.load(SeqCst) {
             if has_events(Some(Duration::ZERO)) || self.has_work.load(SeqCst) {
                 return;

@@ -1,4 +1,4 @@
-//! Reads FUSE requests from the kernel, and spawns a task for each.
+//! Reads FUSE requests from the kernel, and spawns a reactor task for each.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -8,7 +8,7 @@ use std::task::Poll;
 
 use fuse::{Call, Operation, Ring, Server};
 use futures_util::FutureExt;
-use gluster_client::{BackgroundTasks, ScopedTask};
+use gluster_client::BackgroundTasks;
 use parking_lot::Mutex;
 
 use crate::handler::Handler;
@@ -90,14 +90,6 @@ impl Mount {
         identity::serving(call.request().unique, Box::pin(Arc::clone(&self.handler).serve(call)))
     }
 
-    fn start(self: &Arc<Self>, call: Call, start: Start<'_>) {
-        let Some(threads) = self.reactor.relief().filter(|_| self.handler.may_spread(&call.request())) else {
-            return start(Box::pin(self.task(call)));
-        };
-        let (this, node) = (Arc::clone(self), call.request().node);
-        threads.spawn(node, move || ScopedTask::new(this.handler.scope_of(node), Box::pin(this.task(call))));
-    }
-
     fn end(&self, source: &impl Source, outcome: io::Result<()>) {
         self.reactor.unwatch(source);
         drop(self.ended.send(outcome));
@@ -135,7 +127,7 @@ impl Source for Requests<Device> {
     fn ready(self: Arc<Self>, start: Start<'_>) {
         self.mount.start_background(start);
         let Received { calls, has_backlog, end } = std::mem::take(&mut *self.channel.received.lock());
-        calls.into_iter().for_each(|call| self.mount.start(call, start));
+        calls.into_iter().for_each(|call| start(Box::pin(self.mount.task(call))));
         if let Some(outcome) = end {
             self.mount.end(&*self, outcome);
         } else if has_backlog {

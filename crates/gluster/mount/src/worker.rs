@@ -57,10 +57,7 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     let connections = BrickConnections::new(&request.volume).map_err(DaemonError::Threads)?;
     connections.keep_volume();
     let exclusive = request.exclusive_directory.as_ref().map(|path| (path, connections.limit_to_term()));
-    connections
-        .reactor
-        .start_threads(request.copy_threads, request.request_threads)
-        .map_err(DaemonError::Threads)?;
+    connections.reactor.start_copiers(request.copy_threads).map_err(DaemonError::Threads)?;
     if request.is_squash_exempt {
         connections.exempt_from_squashing();
     }

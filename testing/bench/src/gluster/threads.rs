@@ -13,9 +13,8 @@ use crate::Effort;
 use crate::figure::{Figure, Goal};
 use crate::report::Report;
 
-/// The defaults of `copy-threads` and `request-threads` on 32 cores.
+/// The default of `copy-threads` on a large server.
 const COPIERS: u8 = 4;
-const REQUEST_THREADS: u8 = 16;
 const LINK_BYTES_PER_S: f64 = 25e9 / 8.0;
 const REPLICAS: f64 = 2.0;
 const KIB: f64 = 1024.0;
@@ -28,20 +27,17 @@ struct Workload {
     what: &'static str,
     script: &'static str,
     operations: u32,
-    /// The files or directories that are in use at once. Each can keep one request thread busy.
-    inodes: u8,
     /// What one operation sends over the client's link, in its busier direction.
     link_bytes: f64,
     /// The operations per second that no thread should prevent.
     goal: f64,
 }
 
-const WORKLOADS: [Workload; 7] = [
+const WORKLOADS: [Workload; 6] = [
     Workload {
         what: "write 1 MiB",
         script: "seq 8 | xargs -P 8 -I @ dd if=/dev/zero of=large@ bs=1M count=64 status=none",
         operations: 512,
-        inodes: 8,
         link_bytes: REPLICAS * MIB,
         goal: LARGE_GOAL,
     },
@@ -49,7 +45,6 @@ const WORKLOADS: [Workload; 7] = [
         what: "read 1 MiB",
         script: "seq 8 | xargs -P 8 -I @ dd if=large@ of=/dev/null bs=1M status=none",
         operations: 512,
-        inodes: 8,
         link_bytes: MIB,
         goal: LARGE_GOAL,
     },
@@ -57,15 +52,6 @@ const WORKLOADS: [Workload; 7] = [
         what: "write 4 KiB, direct",
         script: "qemu-img bench -q -f raw -t none -w -c 16384 -s 4k -d 64 -i native large1",
         operations: 16_384,
-        inodes: 1,
-        link_bytes: REPLICAS * 4.0 * KIB,
-        goal: SMALL_GOAL,
-    },
-    Workload {
-        what: "write 4 KiB, direct, eight files",
-        script: "seq 8 | xargs -P 8 -I @ qemu-img bench -q -f raw -t none -w -c 8192 -s 4k -d 32 -i native large@",
-        operations: 65_536,
-        inodes: 8,
         link_bytes: REPLICAS * 4.0 * KIB,
         goal: SMALL_GOAL,
     },
@@ -73,7 +59,6 @@ const WORKLOADS: [Workload; 7] = [
         what: "read 4 KiB, direct",
         script: "qemu-img bench -q -f raw -t none -c 16384 -s 4k -d 64 -i native large1",
         operations: 16_384,
-        inodes: 1,
         link_bytes: 4.0 * KIB,
         goal: SMALL_GOAL,
     },
@@ -81,7 +66,6 @@ const WORKLOADS: [Workload; 7] = [
         what: "create a file of 4 KiB",
         script: "seq 16 | xargs -P 16 -I @ sh -c 'mkdir d@; for f in $(seq 250); do printf %4096s x > d@/$f; done'",
         operations: 4000,
-        inodes: 16,
         link_bytes: REPLICAS * 4.0 * KIB,
         goal: SMALL_GOAL,
     },
@@ -89,7 +73,6 @@ const WORKLOADS: [Workload; 7] = [
         what: "remove it",
         script: "seq 16 | xargs -P 16 -I @ rm -r d@",
         operations: 4000,
-        inodes: 16,
         link_bytes: 0.0,
         goal: SMALL_GOAL,
     },
@@ -99,7 +82,6 @@ const WORKLOADS: [Workload; 7] = [
 #[derive(Clone, Copy)]
 struct Times {
     reactor: f64,
-    request_threads: f64,
     copiers: f64,
     bricks: f64,
 }
@@ -108,16 +90,14 @@ impl Times {
     fn of(deployment: &Deployment) -> anyhow::Result<Self> {
         Ok(Self {
             reactor: deployment.mount_threads_s("reactor")?,
-            request_threads: deployment.mount_threads_s("request")?,
             copiers: deployment.mount_threads_s("copier")?,
             bricks: deployment.brick_threads_s()?,
         })
     }
 
-    /// The operations per second on so many inodes that the mount's threads allow, if these are the times of one operation.
-    fn ceiling(self, inodes: u8) -> f64 {
-        let of_requests = f64::from(inodes.min(REQUEST_THREADS)) / self.request_threads;
-        (1.0 / self.reactor).min(of_requests).min(f64::from(COPIERS) / self.copiers)
+    /// The operations per second that the mount's one reactor and its copiers allow, if these are the times of one operation.
+    fn ceiling(self) -> f64 {
+        (1.0 / self.reactor).min(f64::from(COPIERS) / self.copiers)
     }
 }
 
@@ -125,7 +105,7 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     let mut rounds: Vec<Vec<Times>> = Vec::new();
     for _ in 0..effort.rounds {
         let deployment = Deployment::start(OURS, Layout::Replicated, BRICKS_IN_MEMORY)?;
-        deployment.remount_ours(&format!("copy-threads={COPIERS},request-threads={REQUEST_THREADS}"))?;
+        deployment.remount_ours(&format!("copy-threads={COPIERS}"))?;
         let measure = |workload: &Workload| measure(&deployment, workload).context(workload.what);
         rounds.push(WORKLOADS.iter().map(measure).collect::<anyhow::Result<_>>()?);
     }
@@ -138,14 +118,16 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
         };
         [
             figure("reactor", "us", None, &|times| times.reactor * 1e6),
-            figure("request threads", "us", None, &|times| times.request_threads * 1e6),
             figure("copiers", "us", None, &|times| times.copiers * 1e6),
             figure("bricks", "us", None, &|times| times.bricks * 1e6),
-            figure("ceiling of the threads", "/s", Some(Goal::AtLeast(workload.goal.round())), &|times| {
-                times.ceiling(workload.inodes)
-            }),
+            figure(
+                "ceiling of the threads",
+                "/s",
+                Some(Goal::AtLeast(workload.goal.round())),
+                &Times::ceiling,
+            ),
             figure("ceiling with the link", "/s", None, &|times| {
-                times.ceiling(workload.inodes).min(LINK_BYTES_PER_S / workload.link_bytes)
+                times.ceiling().min(LINK_BYTES_PER_S / workload.link_bytes)
             }),
         ]
     });
@@ -159,7 +141,6 @@ fn measure(deployment: &Deployment, workload: &Workload) -> anyhow::Result<Times
     let (after, count) = (Times::of(deployment)?, f64::from(workload.operations));
     Ok(Times {
         reactor: (after.reactor - before.reactor) / count,
-        request_threads: (after.request_threads - before.request_threads) / count,
         copiers: (after.copiers - before.copiers) / count,
         bricks: (after.bricks - before.bricks) / count,
     })
@@ -171,11 +152,7 @@ mod tests {
 
     #[test]
     fn the_ceiling_is_that_of_the_busiest_kind_of_thread() {
-        let ceiling = |reactor, copiers| {
-            Times { reactor, request_threads: 0.0, copiers, bricks: 1.0 }.ceiling(1).round()
-        };
+        let ceiling = |reactor, copiers| Times { reactor, copiers, bricks: 1.0 }.ceiling().round();
         assert_eq!([ceiling(1e-3, 1e-3), ceiling(1e-3, 8e-3), ceiling(1e-3, 0.0)], [1000.0, 500.0, 1000.0]);
-        let spread = Times { reactor: 1e-6, request_threads: 1e-2, copiers: 0.0, bricks: 1.0 };
-        assert_eq!([1, 8, 200].map(|inodes| spread.ceiling(inodes).round()), [100.0, 800.0, 1600.0]);
     }
 }

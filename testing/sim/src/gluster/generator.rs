@@ -52,7 +52,7 @@ struct Generator {
 /// The volume and the steps of a seed's script.
 pub fn generate(seed: u64) -> (Shape, Vec<String>) {
     let mut rng = Rng::new(seed, 7);
-    let shape = Shape { spreads_requests: Rng::new(seed, 8).chance(30), ..choose_shape(&mut rng) };
+    let shape = choose_shape(&mut rng);
     let mut generator = Generator {
         faults_left: rng.within(3, 6),
         is_rolling: shape.replicas() > 2 && rng.chance(30),

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_executor::LocalSpawner;
 use gluster_client::{
     Errno, FileSystem, Graph, Handle, Inode, Resources, Spawner, Transport, Volume, WriteFailure,
 };
@@ -22,7 +21,6 @@ use parking_lot::MutexGuard;
 use super::blocks::{BLOCKS, writer};
 use super::gate::Gate;
 use super::history::{Id, Key, NOTHING, Value, View, id};
-use super::scoping::RequestThreads;
 use super::transport::SimTransport;
 use super::world::World;
 
@@ -56,7 +54,6 @@ pub type Fd = u32;
 pub struct Mount {
     transport: SimTransport,
     spawner: Spawner,
-    threads: RequestThreads,
     volume: RefCell<Rc<FileSystem>>,
     distribution: RefCell<Arc<Volume>>,
     subvolumes: Cell<usize>,
@@ -89,13 +86,12 @@ fn file_system(transport: &SimTransport, graph: &Graph, spawner: &Spawner) -> (R
 }
 
 impl Mount {
-    pub fn new(transport: SimTransport, graph: &Graph, spawner: &Spawner, local: LocalSpawner) -> Self {
+    pub fn new(transport: SimTransport, graph: &Graph, spawner: &Spawner) -> Self {
         let (volume, distribution) = file_system(&transport, graph, spawner);
         Self {
             volume: volume.into(),
             distribution: distribution.into(),
             subvolumes: graph.subvolumes.len().into(),
-            threads: RequestThreads { transport: transport.clone(), spawner: local },
             transport,
             spawner: spawner.clone(),
             gate: Gate::default(),
@@ -124,13 +120,6 @@ impl Mount {
     /// The layers below the gate, which daemons and brick connections call.
     pub fn distribution(&self) -> Arc<Volume> {
         self.distribution.borrow().clone()
-    }
-
-    /// Runs a request of a kind that a mount may give to its request threads.
-    pub async fn request<T>(&self, inode: &Inode, request: impl Future<Output = T>) -> T {
-        let spreads = self.world().shape.spreads_requests && self.volume().keeps_to_scopes();
-        let request = Box::pin(request);
-        if spreads { self.threads.run(inode.gfid, request).await } else { request.await }
     }
 
     pub fn subvolumes(&self) -> usize {
@@ -334,7 +323,7 @@ impl Mount {
         };
         let at = self.now();
         let (key, view, epoch) = (Key::Name(parent.id(), name), View::since(at), self.transport.epoch());
-        match self.request(&parent.inode, lookup).await {
+        match lookup.await {
             Ok((inode, attributes)) => {
                 self.observe("lookup", key, view, id(&inode.gfid));
                 self.observe_attributes("lookup", &inode, view, &attributes);
@@ -385,8 +374,7 @@ impl Mount {
 
     pub async fn stat(&self, found: &Found) -> Result<(), Errno> {
         let view = self.view(found);
-        let attributes =
-            self.request(&found.inode, self.volume().attributes(&self.caller, &found.inode)).await?;
+        let attributes = self.volume().attributes(&self.caller, &found.inode).await?;
         self.observe_attributes("stat", &found.inode, view(), &attributes);
         self.get_xattrs(found).await
     }
@@ -409,9 +397,7 @@ impl Mount {
         let view = self.view(found);
         let block_bytes = self.world().shape.block_bytes;
         let bytes = (blocks.end - blocks.start) * block_bytes;
-        let read = self
-            .request(&found.inode, self.volume().read(&self.caller, handle, self.offset(blocks.start), bytes))
-            .await?;
+        let read = self.volume().read(&self.caller, handle, self.offset(blocks.start), bytes).await?;
         for (nth, at) in (0..).zip(blocks) {
             self.observe("read", Key::Block(found.id(), at), view(), writer(read.bytes(), nth, block_bytes));
         }
@@ -422,7 +408,7 @@ impl Mount {
     pub async fn cat(&self, found: &Found) -> Result<(), Errno> {
         let handle = self.open_inode(found, O_RDONLY).await?;
         let read = self.read(found, &handle).await;
-        self.request(&found.inode, self.volume().release(&handle)).await;
+        self.volume().release(&handle).await;
         read
     }
 

@@ -30,7 +30,7 @@ impl Mount {
         }
         let open = async {
             // The kernel checks the permissions first.
-            self.request(&held.inode, self.volume().attributes(&self.caller, &held.inode)).await?;
+            self.volume().attributes(&self.caller, &held.inode).await?;
             self.open_inode(&held, flags).await
         };
         let opened = open.await;
@@ -43,6 +43,6 @@ impl Mount {
     }
 
     pub async fn open_inode(&self, found: &Found, flags: OpenFlags) -> Result<Arc<Handle>, Errno> {
-        self.request(&found.inode, self.volume().open(&self.caller, Arc::clone(&found.inode), flags)).await
+        self.volume().open(&self.caller, Arc::clone(&found.inode), flags).await
     }
 }

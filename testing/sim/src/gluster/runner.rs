@@ -78,11 +78,11 @@ impl Runner {
 
     fn process(&self, client: usize) -> Process {
         let (spawner, background) = Spawner::new();
-        let (pool, transport) = (LocalPool::new(), SimTransport { world: self.world.clone(), client });
-        let mount = Rc::new(Mount::new(transport, self.graph_of(client), &spawner, pool.spawner()));
+        let transport = SimTransport { world: self.world.clone(), client };
+        let mount = Rc::new(Mount::new(transport, self.graph_of(client), &spawner));
         let successor = Rc::clone(&mount);
         let replayed = async move { successor.replay().await }.boxed_local().shared();
-        let process = Process { pool, mount, spawner, jobs: Rc::default(), replayed };
+        let process = Process { pool: LocalPool::new(), mount, spawner, jobs: Rc::default(), replayed };
         process.spawn(background.run());
         process.spawn(process.replayed.clone());
         process
@@ -209,8 +209,7 @@ impl Runner {
         for client in 0..self.processes.len() {
             let Some(process) = &self.processes[client] else { continue };
             let transport = SimTransport { world: self.world.clone(), client };
-            let mount =
-                Mount::new(transport, self.graph_of(client), &process.spawner, process.pool.spawner());
+            let mount = Mount::new(transport, self.graph_of(client), &process.spawner);
             self.processes[client].as_mut().expect("the client runs").mount = Rc::new(mount);
         }
     }

@@ -79,7 +79,6 @@ pub fn volume(subvolumes: usize, replication: Replication) -> Shape {
         is_hasty: false,
         change: None,
         takes_locks: false,
-        spreads_requests: false,
         has_bitrot: false,
         takes_snapshot: false,
         secondary: None,

@@ -97,8 +97,6 @@ pub struct Shape {
     pub change: Option<BrickChange>,
     /// Applications lock the files that they have open.
     pub takes_locks: bool,
-    /// Mounts use their request threads, if the volume allows it.
-    pub spreads_requests: bool,
     /// `features.bitrot` is on.
     pub has_bitrot: bool,
     /// The administrator takes a snapshot during the workload, and may restore it afterwards.
@@ -188,7 +186,6 @@ impl Shape {
             is_hasty: false,
             change: None,
             takes_locks: false,
-            spreads_requests: Rng::new(seed, 8).chance(70),
             has_bitrot: false,
             takes_snapshot: false,
             secondary: None,

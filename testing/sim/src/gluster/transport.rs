@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 use gluster_brick::Upcall;
-use gluster_client::{CompoundPurpose, Payload, RawReply, Scope, Session, Task, Transport};
+use gluster_client::{CompoundPurpose, Payload, RawReply, Session, Task, Transport};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::handshake::{CacheInvalidation, RangeContention};
@@ -17,7 +17,6 @@ use gluster_format::xdr::{Reader, Xdr};
 use super::blocks::{BLOCKS, NUMBER_BYTES};
 use super::history::{ID_BYTES, Key, id};
 use super::mount::MODE;
-use super::scoping::ParkedReply;
 use super::world::{Connection, Effect, Event, Message, SharedWorld, TO_BRICK, Waiter, World};
 use super::{MS, S, trace};
 
@@ -69,7 +68,7 @@ impl World {
         };
         arguments.extend(payload);
         self.serial += 1;
-        waiting.push(Waiter { xid: self.serial, sender, sent, scope: Scope::current() });
+        waiting.push(Waiter { xid: self.serial, sender, sent });
         let pid =
             if *client == self.shape.replicator() { super::geo::sent_pid(caller.pid) } else { caller.pid };
         let caller =
@@ -100,13 +99,6 @@ impl World {
     }
 
     pub fn receive(&mut self, connection: usize, xid: u32, record: Vec<u8>) {
-        match self.connections[connection].waiting.iter().find(|it| it.xid == xid).and_then(|it| it.scope) {
-            Some(scope) => self.park(connection, ParkedReply { xid, scope, record }),
-            None => self.apply_reply(connection, xid, record),
-        }
-    }
-
-    pub fn apply_reply(&mut self, connection: usize, xid: u32, record: Vec<u8>) {
         let Connection { client, waiting, session, .. } = &mut self.connections[connection];
         let Some(at) = waiting.iter().position(|it| it.xid == xid) else { return };
         let Waiter { sender, sent, .. } = waiting.remove(at);
@@ -174,7 +166,6 @@ impl Transport for SimTransport {
         // A destructor may call while the first panic unwinds.
         assert!(world.serial < SERIAL_MAX || std::thread::panicking(), "calls go on for ever");
         let Some(connection) = world.links[self.client].to[brick] else { return oneshot::channel().1 };
-        world.interleave(connection);
         if let Some(answer) = world.answer_from_session(connection, caller, request) {
             let (sender, receiver) = oneshot::channel();
             drop(sender.send(answer));
@@ -189,9 +180,9 @@ impl Transport for SimTransport {
 
     fn with_session(&self, brick: usize, look: &mut dyn FnMut(&mut Session, Duration)) {
         let world = &mut *self.world.lock();
-        let Some(connection) = world.links[self.client].to[brick] else { return };
-        world.interleave(connection);
-        if let Some(session) = &mut world.connections[connection].session {
+        if let Some(connection) = world.links[self.client].to[brick]
+            && let Some(session) = &mut world.connections[connection].session
+        {
             look(session, Duration::from_nanos(world.now));
         }
     }

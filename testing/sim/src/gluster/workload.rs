@@ -203,14 +203,12 @@ impl Mount {
             Action::Read => {
                 let (file, handle) = self.open_name(entry, found, O_RDONLY).await?;
                 let read = self.read(&file, &handle).await;
-                self.request(&file.inode, self.volume().release(&handle)).await;
+                self.volume().release(&handle).await;
                 read.inspect_err(|errno| self.check_file_error_has_cause(file.id(), *errno))
             }
             Action::Unlink => {
                 let unlink = volume.unlink(caller, &entry.parent.inode, &entry.name);
-                self.record(removal, async |_| self.request(&entry.parent.inode, unlink).await)
-                    .await
-                    .map(drop)
+                self.record(removal, async |_| unlink.await).await.map(drop)
             }
             Action::Rmdir => self
                 .record(removal, async |_| volume.rmdir(caller, &entry.parent.inode, &entry.name).await)
@@ -229,13 +227,8 @@ impl Mount {
             Action::Read => self.cat(found).await,
             Action::Truncate => {
                 let blocks = self.random(BLOCKS.into()) as u32;
-                let run = async |_| {
-                    self.request(
-                        &found.inode,
-                        self.volume().truncate(&self.caller, &found.inode, self.offset(blocks)),
-                    )
-                    .await
-                };
+                let run =
+                    async |_| self.volume().truncate(&self.caller, &found.inode, self.offset(blocks)).await;
                 self.record(truncation(found, blocks), run).await.map(drop)
             }
             Action::Chmod => self.chmod(found).await,
@@ -252,11 +245,7 @@ impl Mount {
         let flags = O_CREAT | O_RDWR | self.world().rng.pick(&[O_EXCL, OpenFlags::NONE]);
         let at = self.now();
         let run = async |_| {
-            self.request(
-                &entry.parent.inode,
-                self.volume().create(&self.caller, &entry.parent.inode, &entry.name, flags, (MODE, 0)),
-            )
-            .await
+            self.volume().create(&self.caller, &entry.parent.inode, &entry.name, flags, (MODE, 0)).await
         };
         let (own, (handle, _)) = self.record(vec![(entry.key, Value::Own)], run).await?;
         let mut before = NOTHING;
@@ -271,13 +260,8 @@ impl Mount {
 
     async fn mkdir(&self, entry: &Entry) -> Result<(), Errno> {
         let at = self.now();
-        let run = async |_| {
-            self.request(
-                &entry.parent.inode,
-                self.volume().mkdir(&self.caller, &entry.parent.inode, &entry.name, (MODE, 0)),
-            )
-            .await
-        };
+        let run =
+            async |_| self.volume().mkdir(&self.caller, &entry.parent.inode, &entry.name, (MODE, 0)).await;
         let (_, (inode, _)) = self.record(vec![(entry.key, Value::Own)], run).await?;
         self.observe("mkdir", entry.key, View::since(at), NOTHING);
         self.cache_inode(inode, at);
@@ -316,7 +300,6 @@ impl Mount {
                 None => self.volume().set_attributes(&self.caller, &found.inode, &changes).await,
             }
         };
-        let run = async |own| self.request(&found.inode, run(own)).await;
         self.record(vec![(Key::Mode(found.id()), Value::Own)], run).await.map(drop)
     }
 
@@ -366,9 +349,9 @@ impl Mount {
             // Occasionally pause for longer than a client keeps an idle eager lock.
             self.pause(if self.random(30) == 0 { 3 * S } else { self.think_time(3 * MS) }).await;
         }
-        let flushed = self.request(&file.inode, self.volume().flush(&self.caller, &*self.handle(fd)?)).await;
+        let flushed = self.volume().flush(&self.caller, &*self.handle(fd)?).await;
         self.unlock(fd).await;
-        self.request(&file.inode, self.volume().release(&*self.remove_file(fd)?)).await;
+        self.volume().release(&*self.remove_file(fd)?).await;
         flushed.map(|()| self.confirm(&unconfirmed))
     }
 
@@ -407,14 +390,14 @@ impl Mount {
             FileOp::Metadata(action) => self.act_on_inode(action, file).await,
             FileOp::Truncate(at) => self
                 .record(truncation(file, at), async |_| {
-                    self.request(&file.inode, volume.truncate_open(caller, handle, offset(at))).await
+                    volume.truncate_open(caller, handle, offset(at)).await
                 })
                 .await
                 .map(drop),
             FileOp::Sync { data_only } => {
                 let begun = self.now();
                 let writes = std::mem::take(unconfirmed);
-                self.request(&file.inode, volume.fsync(caller, handle, data_only)).await?;
+                volume.fsync(caller, handle, data_only).await?;
                 self.confirm(&writes);
                 self.world().note(|| format!("-- #{} is synced", file.id()));
                 // A client flushes only the shards that it has written.
@@ -427,12 +410,9 @@ impl Mount {
                 writes.extend((0..=at).map(|at| (Key::Covers(file.id(), at), Value::Is(1))));
                 let block_bytes = self.world().shape.block_bytes;
                 self.record(writes, async |own| {
-                    let data = contents(own, block_bytes);
-                    self.request(
-                        &file.inode,
-                        volume.write_buffered(caller, handle, offset(at), data[..].into()),
-                    )
-                    .await
+                    volume
+                        .write_buffered(caller, handle, offset(at), contents(own, block_bytes)[..].into())
+                        .await
                 })
                 .await
                 .map(|(write, _)| unconfirmed.push(write))

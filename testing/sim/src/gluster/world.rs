@@ -12,7 +12,7 @@ use futures_channel::oneshot;
 use gluster_brick::{
     Brick, BrickConfig, Call, Client, ClientId, CompoundError, PendingReply, Policy, TICK, Upcall,
 };
-use gluster_client::{InFlightCall, RawReply, Scope, Session, Task, Volume};
+use gluster_client::{InFlightCall, RawReply, Session, Task, Volume};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
 use gluster_format::lease::{Compound, REVISION};
@@ -26,7 +26,6 @@ use super::disk::{Disk, Space};
 use super::faults::FaultTrigger;
 use super::history::{History, Id, Key};
 use super::locks::HeldLocks;
-use super::scoping::ParkedReply;
 use super::shape::{Phase, Shape, VOLUME_ID};
 use super::write_buffers::WriteBuffers;
 use super::{MS, trace};
@@ -57,8 +56,6 @@ impl Message {
 pub enum Event {
     Call(usize, Message),
     Reply(usize, u32, Vec<u8>),
-    /// The caller's thread applies the reply with this xid.
-    Unpark(usize, u32),
     Notice(usize, Upcall),
     /// The client returns a recalled lease.
     ReturnLease(usize, Gfid),
@@ -110,8 +107,6 @@ pub struct Waiter {
     pub xid: u32,
     pub sender: oneshot::Sender<RawReply>,
     pub sent: Option<InFlightCall>,
-    /// That of the caller, if it runs on a request thread.
-    pub scope: Option<Scope>,
 }
 
 pub struct Connection {
@@ -120,7 +115,6 @@ pub struct Connection {
     /// The brick's end of the connection; `None` once the brick has closed it.
     pub peer: Option<Client>,
     pub waiting: Vec<Waiter>,
-    pub parked: Vec<ParkedReply>,
     /// The simulated client's state for the caching leases that it holds through this connection, if it
     /// negotiated leases with the brick.
     pub session: Option<Session>,
@@ -332,7 +326,6 @@ impl World {
         match event {
             Event::Call(connection, message) => self.serve(connection, &message),
             Event::Reply(connection, xid, record) => self.receive(connection, xid, record),
-            Event::Unpark(connection, xid) => self.unpark(connection, |reply| reply.xid == xid),
             Event::Notice(connection, notice) => self.receive_upcall(connection, &notice),
             Event::ReturnLease(connection, gfid) => self.renew(connection, |session| {
                 session.return_lease(gfid);
@@ -550,7 +543,6 @@ impl World {
             brick,
             peer: Some(peer),
             waiting: Vec::new(),
-            parked: Vec::new(),
             session,
             is_lingering: false,
             is_powerless: false,

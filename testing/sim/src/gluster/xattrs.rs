@@ -54,16 +54,11 @@ impl Mount {
                 continue;
             }
             let view = self.view(found);
-            let value = match self
-                .request(
-                    &found.inode,
-                    self.volume().xattrs(&self.caller, &found.inode, attribute.name().as_bytes()),
-                )
-                .await
-            {
-                Err(Errno::NODATA) => NOTHING,
-                values => number(&values?[0].1),
-            };
+            let value =
+                match self.volume().xattrs(&self.caller, &found.inode, attribute.name().as_bytes()).await {
+                    Err(Errno::NODATA) => NOTHING,
+                    values => number(&values?[0].1),
+                };
             if self.has_current_metadata(&found.inode) {
                 self.observe("getxattr", key, view(), value);
             }

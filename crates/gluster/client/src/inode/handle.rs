@@ -10,9 +10,9 @@ use gluster_format::rpc::{CallTime, Caller};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::write_failure::WriterState;
+use crate::Errno;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Inode;
-use crate::{Errno, scope};
 
 /// The bricks' descriptors for an open file, by replica index. `ANONYMOUS_FD` marks a brick where it is not
 /// open.
@@ -176,7 +176,6 @@ impl Handle {
     }
 
     fn opened(&self) -> MutexGuard<'_, HandleState> {
-        scope::check(&self.inode.gfid);
         self.opened.lock()
     }
 

@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 
 use super::Replicate;
 use super::data_transaction::DataTransaction;
+use crate::Result;
 use crate::claims::{Claim, Claims};
 use crate::inode::{Fds, Inode};
-use crate::{Result, scope};
 
 /// How long an idle data transaction stays open (`post-op-delay-secs`).
 const POST_OP_DELAY: Duration = Duration::from_secs(1);
@@ -137,7 +137,7 @@ impl EagerLock {
             let released = if ends || state.should_release { state.release() } else { None };
             if released.is_none() && !std::mem::replace(&mut state.has_timer, true) {
                 let timer = Arc::clone(self).release_when_idle(Arc::clone(set), Arc::clone(inode));
-                scope::spawn_for(inode.gfid, || timer, |timer| set.transport.spawn(Box::pin(timer())));
+                set.transport.spawn(Box::pin(timer));
             }
             released
         });

@@ -11,7 +11,7 @@ use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Fds;
 use crate::lock_request::LockStep;
-use crate::{Errno, Result, scope};
+use crate::{Errno, Result};
 
 /// A lock to take on the bricks. Locks conflict only within the same `domain`.
 #[derive(Clone, Debug)]
@@ -121,9 +121,6 @@ impl Locker<'_> {
     }
 
     async fn lock_as<'a>(self, owner: Caller<'static>, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>> {
-        for lock in &locks {
-            scope::include(lock.inode()).await;
-        }
         let mut fills_left = locks.len();
         loop {
             match self.lock_in_order(owner.clone(), &locks).await {

@@ -20,7 +20,7 @@ use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::healer_client::{HealerClient, PENDING_INDEX};
 use crate::lock_request::LockStep;
-use crate::{Errno, Payload, RawReply, Result, scope};
+use crate::{Errno, Payload, RawReply, Result};
 
 /// The lock domain in which clients hold a lock while they cache the verdict (`AFR_TA_DOM_NOTIFY`).
 const NOTIFY_DOMAIN: &str = "afr.ta.dom-notify";
@@ -162,7 +162,6 @@ impl<'s> Arbitration<'s> {
         let Some(arbiter) = self.set.thin_arbiter.as_ref().filter(|_| replied.len() == 1) else {
             return Ok(());
         };
-        scope::include_all().await;
         if arbiter.cache.against(self.set.all().difference(replied)).is_some() {
             return Ok(());
         }
@@ -184,7 +183,6 @@ impl<'s> Arbitration<'s> {
         let Some(arbiter) = self.set.thin_arbiter.as_ref().filter(|_| missed.len() == 1) else {
             return Ok(record.await);
         };
-        scope::include_all().await;
         let mut counts = NO_COUNTS;
         for brick in missed.iter() {
             kinds.iter().for_each(|kind| counts[brick][*kind as usize] = 1);

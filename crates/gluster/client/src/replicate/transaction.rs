@@ -16,7 +16,7 @@ use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
 use crate::inode::{FILE, SYMBOLIC_LINK};
-use crate::{Errno, Result, scope};
+use crate::{Errno, Result};
 
 /// The domain in which a directory is locked before a brick is first blamed for it. Otherwise clients that
 /// lock different names and reach different bricks could leave all bricks blamed. Upstream has no such lock.
@@ -41,12 +41,6 @@ pub(crate) struct Transaction<'a> {
 }
 
 impl Transaction<'_> {
-    async fn include_inodes(&self) {
-        for gfid in self.targets.iter().map(|(gfid, _)| *gfid).chain(self.creates.map(|(gfid, _)| gfid)) {
-            scope::include(gfid).await;
-        }
-    }
-
     /// The directory whose entries are all locked, because it is removed or replaced.
     pub(super) fn removed_directory(&self) -> Option<Gfid> {
         self.locks.iter().find_map(|lock| match lock {
@@ -77,7 +71,6 @@ impl Transactor<'_> {
         transaction: Transaction<'_>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies> {
-        transaction.include_inodes().await;
         if self.set.bricks.len() == 1 {
             return self.transact_single(self.set.snapshot_connections(), caller, request).await;
         }
@@ -107,7 +100,6 @@ impl Transactor<'_> {
         is_allowed: impl Fn() -> bool,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies> {
-        transaction.include_inodes().await;
         let locks = if self.set.bricks.len() == 1 { Vec::new() } else { transaction.locks.clone() };
         let held = self.set.locker().lock(locks).await?;
         let done = match is_allowed() {

@@ -13,7 +13,7 @@ use super::eager_lock::EagerLock;
 use super::{Replicate, Replies};
 use crate::inode::{Fds, Inode};
 use crate::keys::{LOCK_COUNT, LOCKS_IN_DOMAIN};
-use crate::{Errno, Payload, Result, scope};
+use crate::{Errno, Payload, Result};
 
 /// Whether another client is waiting for the file's lock.
 fn is_contended(replies: &Replies) -> bool {
@@ -102,8 +102,7 @@ impl Replicate {
     pub fn yield_eager_lock(self: &Arc<Self>, inode: &Arc<Inode>, domain: &[u8]) {
         if domain == self.name.as_bytes() {
             let (set, file) = (Arc::clone(self), Arc::clone(inode));
-            let release = async move { set.release_eager_lock(&file).await };
-            scope::spawn_for(inode.gfid, || release, |release| self.transport.spawn(Box::pin(release())));
+            self.transport.spawn(Box::pin(async move { set.release_eager_lock(&file).await }));
         }
     }
 

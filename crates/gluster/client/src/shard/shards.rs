@@ -19,7 +19,7 @@ use crate::errno::optional;
 use crate::inode::{FILE, Inode};
 use crate::shard_names::{InternalDirectory, SHARD_DIRECTORY};
 use crate::volume::{ChangeOptions, DataChange, Expected, FileLock};
-use crate::{Errno, LogicalTime, Result, Volume, scope};
+use crate::{Errno, LogicalTime, Result, Volume};
 
 /// How often an operation restarts because another client has created or removed a shard.
 const ATTEMPTS_MAX: usize = 8;
@@ -371,7 +371,6 @@ impl ShardedFile<'_> {
                     None => return Ok(None),
                 },
             };
-            scope::include(shard.gfid).await;
             if let Some(done) =
                 optional(operation.run(self.volume, &Caller::default(), (&shard, None)).await)?
                 && !O::shows_removal(&done)

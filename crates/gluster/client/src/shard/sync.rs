@@ -62,7 +62,7 @@ impl ShardedFile<'_> {
     pub(super) fn start_timer(&self) {
         if let Some(timer) = self.state.request_timer() {
             let (sharding, inode, hint) = (Arc::clone(self.sharding), Arc::clone(self.inode), self.hint);
-            self.sharding.spawner.spawn_for(inode.gfid, move || sharding.store_later(inode, hint, timer));
+            self.sharding.spawner.spawn(move || sharding.store_later(inode, hint, timer));
         }
     }
 

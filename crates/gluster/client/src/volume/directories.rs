@@ -17,7 +17,7 @@ use crate::disperse::LOST_AND_FOUND;
 use crate::keys::internal_xdata;
 use crate::layout::{LAYOUT, Layout, UNCOMMITTED};
 use crate::replicate::{Loc, Lock, LookupResult};
-use crate::{Errno, Inode, Result, scope};
+use crate::{Errno, Inode, Result};
 
 impl Directories<'_> {
     /// Looks up a directory on all subvolumes, and heals missing copies and layout holes. Fails with EAGAIN
@@ -28,7 +28,6 @@ impl Directories<'_> {
         place: Loc<'_>,
         gfid: Gfid,
     ) -> Result<(Arc<Inode>, Iatt)> {
-        scope::include(gfid).await;
         let read_s = self.volume.transport.now().0;
         let found = self.volume.renamer().lookup_after_renames(caller, place).await?;
         self.complete(caller, place, gfid, (found, read_s)).await
@@ -57,7 +56,6 @@ impl Directories<'_> {
         gfid: Gfid,
         (found, read_s): (Vec<Result<LookupResult>>, u64),
     ) -> Result<(Arc<Inode>, Iatt)> {
-        scope::include(gfid).await;
         if gfid == gluster_format::ROOT {
             self.volume.commit_hash.update_from_root(&found);
         }
@@ -201,7 +199,9 @@ impl Directories<'_> {
     async fn heal_path(self, caller: &Caller<'_>, gfid: Gfid) -> Result<()> {
         let mut path = Vec::new();
         let mut at = self.volume.inodes.find(&gfid);
-        while let Some(directory) = at.filter(|_| path.len() < DEPTH_MAX) {
+        while let Some(directory) = at
+            && path.len() < DEPTH_MAX
+        {
             let Some((parent, name)) = directory.name() else { break };
             path.push((parent, name, directory.gfid));
             at = self.volume.inodes.find(&parent);

@@ -17,7 +17,7 @@ use crate::errno::optional;
 use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, SYMBOLIC_LINK, kind};
 use crate::layout::{LAYOUT, Layout};
 use crate::replicate::{Loc, Replies, Transaction};
-use crate::{Errno, Result, scope};
+use crate::{Errno, Result};
 
 pub const GFID_REQUEST_KEY: &str = "gfid-req";
 /// The xdata key that makes a brick compare the parent's layout with the one in the request, and refuse if
@@ -185,7 +185,6 @@ impl<'v> Creator<'v> {
                 Some(Value::Gfid(wanted)) => *wanted,
                 _ => self.volume.transport.new_gfid(),
             };
-            scope::include(gfid).await;
             let mut xdata = if is_checked { Self::create_xdata(&layout, at, gfid) } else { gfid_xdata(gfid) };
             xdata
                 .pairs

@@ -13,7 +13,7 @@ use super::lookup::ATTEMPTS_MAX;
 use crate::errno::{ensure, optional};
 use crate::inode::{Fds, Inode, RequestedXattrs};
 use crate::replicate::{HeldLocks, Loc, Lock, LookupResult};
-use crate::{Errno, LogicalTime, Result, scope};
+use crate::{Errno, LogicalTime, Result};
 
 /// The XATTROP operation that adds arrays of big-endian 64-bit numbers (`GF_XATTROP_ADD_ARRAY64`).
 const ADD_ARRAY64: u32 = 1;
@@ -91,7 +91,6 @@ impl Layering<'_> {
 
     /// Releases this client's eager lock on a file that it has written through anonymous descriptors.
     pub async fn finish_writes(self, inode: &Inode) {
-        scope::include(inode.gfid).await;
         self.subvolumes[inode.subvolume()].finish_writes(inode).await;
     }
 

@@ -16,7 +16,7 @@ use super::subvolume_inode::dht_caller;
 use crate::errno::{ensure, optional};
 use crate::replicate::{Loc, LookupResult};
 use crate::shard_names::reserved_gfid;
-use crate::{Errno, Inode, Result, scope};
+use crate::{Errno, Inode, Result};
 
 /// How often an operation restarts because another client changed its names concurrently, before it fails
 /// with ESTALE.
@@ -140,7 +140,7 @@ impl Resolver<'_> {
         if found.link_to.is_some() && is_phase_one(&found.attributes) {
             return Box::pin(self.search(caller, place)).await;
         }
-        Ok((self.volume.register_inode(at, &found).await, found.attributes))
+        Ok((self.volume.register_inode(at, &found), found.attributes))
     }
 
     async fn is_absent_elsewhere(self, caller: &Caller<'_>, place: Loc<'_>, hashed: usize) -> bool {
@@ -155,7 +155,6 @@ impl Resolver<'_> {
     /// As with upstream, a file on the absent subvolume is overlooked if a new layout or a power failure has left it
     /// without a link file. That is true of many files during a rebalance, so nothing is presumed then.
     pub async fn is_presumed_absent(self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> bool {
-        scope::include(parent).await;
         let layout = self.volume.inodes.find(&parent).and_then(|parent| parent.layout());
         let layout = layout.filter(|it| !it.is_migrating() && self.volume.health().has_subvolume_down());
         let Some(layout) = layout else { return false };
@@ -264,7 +263,7 @@ impl Resolver<'_> {
             let link = file.link_to.as_ref().filter(|_| is_phase_one(&file.attributes));
             let destination = link.and_then(|link| self.volume.subvolume_named(link));
             destination.and_then(failure).map_or(Ok(()), Err)?;
-            return Ok((self.volume.register_inode(at, file).await, file.attributes.clone()));
+            return Ok((self.volume.register_inode(at, file), file.attributes.clone()));
         }
         let is_stale = found.iter().all(|found| matches!(found, Err(Errno::STALE)));
         Err((0..found.len()).find_map(failure).unwrap_or(if is_stale { Errno::STALE } else { Errno::NOENT }))

@@ -17,7 +17,7 @@ use crate::inode::{DIRECTORY, Inode};
 use crate::keys::internal_xdata;
 use crate::layout::{Layout, MDS};
 use crate::replicate::Loc;
-use crate::{Errno, Result, scope};
+use crate::{Errno, Result};
 
 impl Creator<'_> {
     /// Creates a directory with the given gfid. Retries keep the gfid, because a replica with an outdated
@@ -30,7 +30,6 @@ impl Creator<'_> {
         mode: (u32, u32),
         gfid: Gfid,
     ) -> Result<(Arc<Inode>, Iatt)> {
-        scope::include(gfid).await;
         let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let parent_layout = self.volume.layout(caller, parent).await?;
         let hashed = self.volume.hashed_subvolume(&parent_layout, name)?;

@@ -139,7 +139,7 @@ impl Remover<'_> {
             (found.range.is_some(), found.attributes.ctime, found.attributes.ctime_nsec)
         });
         for (at, rival) in rivals {
-            let directory = self.volume.register_inode(at, rival).await;
+            let directory = self.volume.register_inode(at, rival);
             let own =
                 || copies().filter(|(_, found)| found.attributes.gfid == directory.gfid).map(|(at, _)| at);
             let mut is_empty = true;

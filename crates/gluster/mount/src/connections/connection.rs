@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
-use gluster_client::{CompoundPurpose, Payload, RawReply, Session};
+use gluster_client::{CompoundPurpose, InFlightCall, Payload, RawReply, Session};
 use gluster_format::lease::COMPOUND;
 use gluster_format::ping_timeout;
 use gluster_format::program::{DUMP, Dump, FOP};
@@ -25,7 +25,7 @@ use super::silence::{PING_AFTER, Silence, Verdict};
 use super::{CurrentVolume, Leasing, Term};
 use crate::copiers::Copiers;
 use crate::reactor::{Reactor, Source, Start};
-use replies::Waiter;
+use replies::Upcalls;
 
 /// A call's payload up to this size is copied to the brick connection's send queue, so that it can be sent
 /// together with other calls.
@@ -60,9 +60,9 @@ struct State {
     outbox: Outbox,
     /// The socket's send buffer is full, so the reactor watches it for writability.
     is_congested: bool,
-    /// Another thread is sending the calls that precede those in `outbox`.
+    /// A copier is sending the calls that precede those in `outbox`.
     is_copying: bool,
-    waiting: FxHashMap<u32, Waiter>,
+    waiting: FxHashMap<u32, (oneshot::Sender<RawReply>, Option<InFlightCall>)>,
     xid: u32,
     /// The number of RPC calls to the brick that have carried a file request, including requests that were
     /// held back to travel with a later call.
@@ -75,14 +75,6 @@ struct State {
     /// Replies that are still queued are dropped, because they cannot be decoded without the session.
     is_broken: bool,
     has_ended: bool,
-}
-
-impl State {
-    /// Takes the queued calls, to send them without the lock, unless another thread is doing that.
-    fn begin_copy(&mut self) -> Option<Outbox> {
-        (!self.outbox.is_empty() && !std::mem::replace(&mut self.is_copying, true))
-            .then(|| std::mem::take(&mut self.outbox))
-    }
 }
 
 impl AsFd for Connection {
@@ -198,7 +190,7 @@ impl Connection {
             (None, _) => return receiver,
         };
         (state.xid, state.calls) = (xid, state.calls + u64::from(!is_bare));
-        state.waiting.insert(xid, Waiter::new(sender, sent));
+        state.waiting.insert(xid, (sender, sent));
         self.write(state, &bytes, payload);
         receiver
     }
@@ -235,11 +227,10 @@ impl Connection {
     }
 
     fn drain(self: &Arc<Self>, state: &mut State) {
-        if self.copiers.take(state.outbox.len())
-            && let Some(outbox) = state.begin_copy()
-        {
-            let this = Arc::clone(self);
-            self.copiers.run(move || this.copy_until_idle(outbox));
+        if !state.is_copying && !state.outbox.is_empty() && self.copiers.take(state.outbox.len()) {
+            state.is_copying = true;
+            let (this, outbox) = (Arc::clone(self), std::mem::take(&mut state.outbox));
+            self.copiers.run(move || this.copy(outbox));
         }
         if !state.is_copying
             && let Err(why) = self.flush_within_term(&mut state.outbox)
@@ -256,25 +247,22 @@ impl Connection {
         }
     }
 
-    /// Sends as much as the socket takes, without the connection's lock. The reactor is woken for the rest. Returns
-    /// true if the caller must instead see to calls that were queued meanwhile.
-    fn copy(&self, mut outbox: Outbox) -> bool {
-        let sent = self.flush_within_term(&mut outbox);
-        let (state, is_full) = (&mut *self.state.lock(), !outbox.is_empty());
-        outbox.append(std::mem::take(&mut state.outbox));
+    /// Sends as much as the socket takes, without the connection's lock. The reactor is woken for the rest.
+    fn copy(&self, mut outbox: Outbox) {
+        let (mut state, sent) = loop {
+            let sent = self.flush_within_term(&mut outbox);
+            let mut state = self.state.lock();
+            let is_full = !outbox.is_empty();
+            outbox.append(std::mem::take(&mut state.outbox));
+            if sent.is_err() || is_full || outbox.is_empty() {
+                break (state, sent);
+            }
+        };
+        let state = &mut *state;
         (state.outbox, state.is_copying) = (outbox, false);
         match sent {
-            Ok(()) if !is_full && !state.outbox.is_empty() => return true,
             Ok(()) => self.watch_congestion(state),
             Err(why) => self.fail(state, why),
-        }
-        false
-    }
-
-    fn copy_until_idle(&self, outbox: Outbox) {
-        let mut next = Some(outbox);
-        while next.is_some_and(|outbox| self.copy(outbox)) {
-            next = self.state.lock().begin_copy();
         }
     }
 
@@ -363,23 +351,18 @@ impl Source for Connection {
 
     fn ready(self: Arc<Self>, _start: Start<'_>) {
         let mut state = self.state.lock();
-        state.has_received = true;
         if state.is_congested {
             self.drain(&mut state);
         }
+        let mut upcalls = Upcalls::default();
+        if let Err(why) = self.deliver(&mut state, &mut upcalls) {
+            self.fail(&mut state, why);
+        }
         drop(state);
-        self.dispatch(self.reception.take());
+        self.act_on(upcalls);
     }
 
     fn flush(self: Arc<Self>) {
-        let mut state = self.state.lock();
-        let own = (!self.copiers.take(state.outbox.len())).then(|| state.begin_copy());
-        let Some(outbox) = own.flatten() else { return self.drain(&mut state) };
-        // Other threads would wait for the session during the system call.
-        drop(state);
-        if self.copy(outbox) {
-            // They could keep this thread sending for ever.
-            self.reactor.flush_next_turn(Arc::clone(&self) as _);
-        }
+        self.drain(&mut self.state.lock());
     }
 }

@@ -100,7 +100,6 @@ impl Handler {
         let mut current = self.lock_graph().await;
         let before = std::mem::replace(&mut *current, Arc::clone(volume));
         self.is_distributed.store(volume.is_distributed(), Relaxed);
-        self.keeps_to_scopes.store(volume.keeps_to_scopes(), Relaxed);
         self.shrinking.note_graph_switch(Instant::now());
         // After a restore, a file's bricks may hold another version with the same size and mtime.
         for node in self.nodes.switch_graph(|inode| volume.adopt(&before, inode)) {

@@ -96,10 +96,6 @@ impl LockRecords {
         Self { by_node, table }
     }
 
-    pub fn has_any(&self, node: u64) -> bool {
-        self.by_node.contains_key(&node)
-    }
-
     fn of_node(&self, node: u64) -> impl Iterator<Item = [u64; 7]> {
         self.by_node.get(&node).into_iter().flat_map(|records| records.keys().copied())
     }

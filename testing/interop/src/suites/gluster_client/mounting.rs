@@ -55,9 +55,6 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("daemon-killed-under-load", false, |_| check(GlusterFs, "resent")),
     scenario("daemon-killed-under-load-on-ours", false, |_| check(Lockstep, "resent")),
     scenario("daemon-killed-with-busy-copiers", true, |_| check(Lockstep, "copiers_take_all")),
-    scenario("daemon-killed-with-busy-request-threads", true, |_| {
-        check(Lockstep, "request_threads_take_requests")
-    }),
     scenario("daemon-drops-kernel-caches", false, |_| check(Lockstep, "caches_are_dropped")),
     scenario("daemon-keeps-contended-locks", false, |_| check(Lockstep, "grace_period")),
     scenario("daemon-reports-a-lost-lock", false, |_| check(GlusterFs, "lost_lock")),

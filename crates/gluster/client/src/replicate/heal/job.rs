@@ -13,7 +13,7 @@ use crate::healer_client::Dentry;
 use crate::inode::{DIRECTORY, FILE};
 use crate::keys::DIRTY;
 use crate::replicate::{Loc, Lock, Replicate, Replies, TransactionType};
-use crate::{Errno, RawReply, Result, scope};
+use crate::{Errno, RawReply, Result};
 
 /// One attempt to heal an inode, on the bricks that were connected when it started.
 pub(super) struct HealJob<'s> {
@@ -140,7 +140,6 @@ impl HealJob<'_> {
     /// Sends a modifying request of a self-heal to one brick. Fails with ENOTCONN instead if a brick
     /// connection has changed since the heal began, because the heal's locks may be lost.
     pub(super) async fn call(&self, member: usize, request: Request<'_>) -> Result<RawReply> {
-        scope::include_all().await;
         self.check_connections()?;
         self.set.brick(member).call(request).await
     }
@@ -159,7 +158,6 @@ impl HealJob<'_> {
         lock: Lock<'_>,
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        scope::include_all().await;
         self.check_connections()?;
         let held = self.set.locker().lock_on(self.members, lock).await?;
         let outcome = work.await;

@@ -11,7 +11,6 @@ use crate::healer_client::Dentry;
 use crate::inode::DIRECTORY;
 use crate::name_decision::Plan;
 use crate::replicate::TransactionType;
-use crate::scope;
 
 /// The longest chain of names that wait for each other's heal.
 const CHAIN_MAX: usize = 4;
@@ -34,7 +33,6 @@ impl NameHeal<'_> {
         gfid: Gfid,
         assign: impl Future<Output = ()>,
     ) -> Result<(), Errno> {
-        scope::include_all().await;
         let job = self.healer.start_job(directory)?;
         let adopt = async {
             assign.await;
@@ -57,7 +55,6 @@ impl NameHeal<'_> {
 
     /// Heals names that the caller has already locked on `members`. Failures are ignored.
     pub(in crate::replicate) async fn heal_locked_names(self, members: BrickSet, names: &[(Gfid, &[u8])]) {
-        scope::include_all().await;
         let locked: Vec<Dentry> = names.iter().map(|(directory, name)| (*directory, name.to_vec())).collect();
         for (directory, name) in names {
             if let Some(job) = self.healer.start_job(*directory).ok().filter(|job| job.members == members) {

@@ -8,9 +8,9 @@ use std::time::Duration;
 use gluster_format::Gfid;
 
 use super::NameHeal;
+use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::replicate::{Loc, Lock};
-use crate::{Errno, scope};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 
@@ -26,7 +26,6 @@ impl NameHeal<'_> {
             let is_named = |brick: &usize| copies[*brick].as_ref().is_ok_and(|it| it.attributes.nlink > 0);
             let Some(holder) = self.set.all().iter().find(is_named) else { return };
             let Some((directory, name)) = self.locate(holder, gfid).await else { return };
-            scope::include(directory).await;
             let lock = Lock::Entry { domain: &self.set.name, directory, name: &name };
             match self.set.locker().try_lock(BrickSet::one(holder), lock).await {
                 Ok(held) => return self.set.locker().unlock(held),

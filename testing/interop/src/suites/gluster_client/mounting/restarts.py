@@ -141,15 +141,7 @@ def resent():
         sh(f'umount {a}')
 
 def copiers_take_all():
-    """Under load, the copiers make the small system calls too."""
-    crash_while_busy('copy-threads=4', 'copier', 'syscr')
-
-def request_threads_take_requests():
-    """Without copiers, they write their replies themselves."""
-    crash_while_busy('copy-threads=0,request-threads=4', 'request', 'syscw')
-
-def crash_while_busy(options, thread_name, counter):
-    """Nothing is lost or repeated while these threads work, also across crashes."""
+    """Under load, the copiers make the small system calls too. Nothing is lost or repeated, also across crashes."""
     def repeat(step, folder):
         folder.mkdir(), os.chdir(folder)
         for count in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
@@ -161,16 +153,16 @@ def crash_while_busy(options, thread_name, counter):
             assert os.pwritev(descriptor, [page], block * 4096) == 4096
             page[:] = bytes(4096)
             assert os.preadv(descriptor, [page], block * 4096) == 4096 and page[:] == data
-    def system_calls():
+    def reads_of_copiers():
         threads = Path(f'/proc/{daemon(a)}/task').iterdir()
-        counts = (os.popen(f'grep -qsx {thread_name} {thread}/comm && grep {counter} {thread}/io').read() for thread in threads)
+        counts = (os.popen(f'grep -qsx copier {thread}/comm && grep syscr {thread}/io').read() for thread in threads)
         return sum(int(line.split()[1]) for line in counts if line)
-    a, stop = mount('a', options), multiprocessing.Event()
+    a, stop = mount('a', 'copy-threads=4'), multiprocessing.Event()
     (a / 'image').write_bytes(bytes(32 * 4096))
     all = [spawn(repeat, step, a / str(n)) for n, step in enumerate([appends, files, directories, renames] * 2)]
     all += [spawn(overwrite, a / 'image', block) for block in range(32)]
     for _ in range(3):
-        until(lambda: any(process.exitcode for process in all) or system_calls() > 1000)
+        until(lambda: any(process.exitcode for process in all) or reads_of_copiers() > 1000)
         kill(a)
     stop.set()
     finish(*all)
