@@ -41,7 +41,7 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
     let directory = tempfile::Builder::new().prefix("lockstep-bench").tempdir_in("/var/tmp")?;
     let amount = Scale::of(effort, directory.path())?;
     let mut contenders = Vec::new();
-    for kind in Kind::all() {
+    for kind in Kind::ALL {
         contenders.push(Contender::new(kind, directory.path())?);
     }
     let mut races: Vec<Race> = STEPS.iter().map(|step| race(step, &contenders)).collect();

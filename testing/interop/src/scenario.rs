@@ -58,8 +58,6 @@ pub enum Need {
     Program(&'static str),
     /// The test scenario needs this file or device to exist.
     Path(&'static str),
-    /// At least this major and minor version of the running kernel.
-    Linux(u32, u32),
     /// A program name that the `lockstep` executable must offer.
     Personality(&'static str),
     /// The test scenario needs something that is already known to be missing. The text explains how to
@@ -77,11 +75,6 @@ impl Need {
             Self::Root => (rustix::process::geteuid().is_root(), "not root".to_owned()),
             Self::Program(name) => (subprocess::is_installed(name), format!("no program `{name}`")),
             Self::Path(path) => (Path::new(path).exists(), format!("no {path}")),
-            Self::Linux(major, minor) => {
-                let release = rustix::system::uname().release().to_string_lossy().into_owned();
-                let numbers = release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
-                (numbers.ge([major, minor]), format!("Linux {release} is older than {major}.{minor}"))
-            }
             Self::Absent(what) => return Some(what.to_owned()),
             Self::All(needs) => return needs.iter().find_map(|need| need.missing()),
             Self::Personality(name) => (lockstep::has(name), format!("lockstep has no `{name}`")),

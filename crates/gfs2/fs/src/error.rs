@@ -90,10 +90,3 @@ impl Error {
         }
     }
 }
-
-impl Abort {
-    /// For a write whose data cannot be brought into memory.
-    pub(crate) fn unreadable(why: io::Error) -> Self {
-        Self::Refused(Errno::from_io_error(&why).unwrap_or(Errno::IO))
-    }
-}

@@ -87,6 +87,5 @@ pub use redo::RedoLog;
 pub use resends::{Delivery, ResendGuard, Resends};
 pub use statfs::counters::Statistics;
 pub use transaction::data_write::WriteMode;
-pub use transaction::payload::{LentData, Payload};
 pub use unlinked::UnlinkedInodes;
 pub use unlinked::deleter::Deleter;

@@ -11,7 +11,6 @@ pub(crate) mod dirty_data;
 pub(crate) mod gate;
 mod invariants;
 pub(crate) mod overwrites;
-pub(crate) mod payload;
 pub(crate) mod run;
 pub(crate) mod state;
 
@@ -30,7 +29,6 @@ use crate::rgrp::rindex::ensure_rindex;
 use crate::transaction::cache::{Buffer, BufferState};
 use crate::transaction::data_write::{DataWrite, WriteSource};
 use crate::transaction::dirty_data::BufferedWrites;
-use crate::transaction::payload::Payload;
 use crate::transaction::state::Core;
 
 /// The result of a file system operation that has succeeded on the cached metadata, and the data writes that
@@ -93,7 +91,7 @@ impl Transaction<'_> {
     fn attempt<T>(
         core: &mut Core,
         requester: Requester<'_>,
-        payload: Payload<'_>,
+        payload: &[u8],
         operation: impl FnOnce(&mut Transaction<'_>) -> Attempt<T>,
     ) -> Attempt<Completed<T>> {
         let attempt = core.begin_attempt();
@@ -111,11 +109,7 @@ impl Transaction<'_> {
         };
         let result = ensure_rindex(&mut tx).and_then(|()| operation(&mut tx)).and_then(|value| {
             let new_blocks = std::mem::take(&mut tx.buffered_blocks);
-            let buffered = tx
-                .core
-                .dirty_data
-                .take_from(&mut tx.writes, new_blocks, payload)
-                .map_err(Abort::unreadable)?;
+            let buffered = tx.core.dirty_data.take_from(&mut tx.writes, new_blocks, payload);
             let is_logged = !tx.undo.is_empty() || !buffered.parts.is_empty();
             let record = if is_logged { tx.admit(&buffered)? } else { None };
             // The one block is the dinode, with its new times.

@@ -100,8 +100,6 @@ pub struct Handler {
     is_shared: bool,
     /// The kernel may cache directory entries, because they never go stale or can be expired.
     caches_dentries: bool,
-    /// Large files then ask for zero copy, which the kernel ignores unless it was negotiated.
-    is_over_io_uring: bool,
     /// The number for the next FUSE file handle. It exceeds those of all previous workers.
     next_file_handle: AtomicU64,
 }
@@ -145,7 +143,6 @@ impl Handler {
             policy: Policy::open(SELINUXFS.as_ref()),
             lacks_syncfs: sync_window::is_needed(),
             traffic: Traffic::default(),
-            is_over_io_uring: request.over_io_uring,
             notifier,
             flags,
             root,

@@ -4,7 +4,7 @@
 //! keeps the FUSE connection open and restarts the worker. The worker owns the `gfs2_fs::FileSystem` and
 //! answers the kernel's requests.
 //!
-//! A mount survives a crash or upgrade of its worker, unless it uses io_uring.
+//! A mount survives a crash or upgrade of its worker.
 
 mod admin;
 mod append_order;
@@ -19,7 +19,6 @@ mod failed_writes;
 mod handler;
 mod handover_table;
 mod kernel_cache;
-mod lent_pages;
 mod low_space;
 mod mappings;
 mod namespace;

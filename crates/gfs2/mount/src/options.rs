@@ -50,8 +50,6 @@ pub struct MountRequest {
     pub quota_quantum: Duration,
     /// The daemon exits when the file system withdraws (`errors=panic`).
     pub exits_on_withdraw: bool,
-    /// FUSE requests arrive through io_uring instead of /dev/fuse (`io_uring`).
-    pub over_io_uring: bool,
     /// flock(2) and POSIX locks apply only on this node (`localflocks`).
     pub has_local_locks: bool,
     /// Whether other file systems may be mounted on this one (`submounts`, `nosubmounts`). The helper always tells the
@@ -82,7 +80,7 @@ pub enum RemountError {
     Option(mount_options::Mistake),
     /// The given options would change a setting that is fixed at mount time.
     #[error(
-        "cannot remount with `{0}`: journal, locks, labels, memory, submounts and io_uring cannot be changed while the file system is mounted"
+        "cannot remount with `{0}`: journal, locks, labels, memory and submounts cannot be changed while the file system is mounted"
     )]
     Fixed(String),
 }
@@ -106,7 +104,6 @@ impl MountRequest {
             statfs_quantum: Duration::from_secs(30),
             quota_quantum: Duration::from_secs(60),
             exits_on_withdraw: false,
-            over_io_uring: false,
             has_local_locks: false,
             has_submounts: None,
             is_shared: false,
@@ -140,7 +137,7 @@ impl MountRequest {
         }
         let fixed = |request: &Self| {
             let Options { spectator, is_nolock, jid, memory_bytes, .. } = request.options;
-            (spectator, is_nolock, jid, memory_bytes, request.over_io_uring, request.has_submounts)
+            (spectator, is_nolock, jid, memory_bytes, request.has_submounts)
         };
         if fixed(&wanted) != fixed(self) || wanted.labels != self.labels {
             return Err(RemountError::Fixed(options.to_owned()));
@@ -232,7 +229,6 @@ impl MountRequest {
             Setting::Discard(discards) => self.options.discard = discards,
             Setting::PanicOnCorruption(ends) => self.exits_on_withdraw = ends,
             Setting::Journal(jid) => self.options.jid = jid,
-            Setting::OverIoUring => self.over_io_uring = true,
             Setting::LocalLocks => self.has_local_locks = true,
             Setting::Submounts(has_submounts) => self.has_submounts = Some(has_submounts),
             Setting::Shared(is_shared) => (self.options.is_nolock, self.is_shared) = (!is_shared, is_shared),

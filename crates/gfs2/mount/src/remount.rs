@@ -91,9 +91,6 @@ impl Controller<'_> {
     /// Executes a control request. Failures are returned as `Reply::Refused`.
     pub fn execute(&self, handler: &Handler, command: ControlRequest) -> Reply {
         match command {
-            ControlRequest::FileSystem(admin::Request::Upgrade) if self.request.lock().over_io_uring => {
-                Reply::Refused("an io_uring mount cannot be upgraded in place; unmount it first".to_owned())
-            }
             ControlRequest::FileSystem(admin::Request::Upgrade) if !handler.is_restartable => Reply::Refused(
                 "this node's lock manager is too old to hand its locks to a new daemon; unmount the file system and mount it again".to_owned(),
             ),

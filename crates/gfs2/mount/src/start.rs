@@ -94,12 +94,7 @@ fn start(request: &MountRequest) -> Result<(), (u8, String)> {
     let words = request.daemon_arguments().map_err(start_failure)?;
     let mut command = daemon_command(&request.directory).map_err(start_failure)?;
     command.args(["mount.gfs2", SUPERVISOR, &std::process::id().to_string()]).args(words).current_dir("/");
-    // Lent pages can reach a ublk device without a copy, but not a socket.
-    let socket = match request.over_io_uring {
-        true => nbd::socket_of_loop_device(&request.device),
-        false => nbd::socket_of(&request.device, &control::run_directory().join("drbd")),
-    };
-    match socket {
+    match nbd::socket_of(&request.device, &control::run_directory().join("drbd")) {
         Some(socket) => command.env(DRBD_SOCKET_VARIABLE, socket),
         None => command.env_remove(DRBD_SOCKET_VARIABLE),
     };

@@ -110,7 +110,6 @@ pub fn widest_mode(accesses: &[Access]) -> Option<i32> {
 fn check_options(options: &str) -> Result<(), String> {
     for effect in TABLE.read(options) {
         let (name, reason) = match effect.map_err(|mistake| format!("mountOptions: {mistake}"))? {
-            Effect::Own(Setting::OverIoUring) => ("io_uring", "such a mount would not survive an upgrade"),
             Effect::Own(Setting::Exclusive(_)) => ("exclusive", "use the access mode ReadWriteOnce"),
             Effect::Own(Setting::LogFile(_)) => ("log-file", "the log is in /var/log/glusterfs on the node"),
             Effect::Own(Setting::Subdirectory(_)) => ("subdir-mount", "put the directory into volumeHandle"),
@@ -209,7 +208,6 @@ mod tests {
     fn what_cannot_be_served_is_refused_by_name() {
         for (mode, flag, group, named) in [
             (5, "acl,nfsvers=4", "", "nfsvers"),
-            (5, "noatime,io_uring", "", "io_uring"),
             (5, "exclusive", "", "ReadWriteOnce"),
             (5, "log-file=/x", "", "log-file"),
             (5, "subdir-mount=/x", "", "subdir-mount"),

@@ -61,8 +61,6 @@ pub enum Setting {
     NegativeTimeout(Duration),
     /// `oom-score-adj=`: the daemon's `oom_score_adj`.
     OomScore(i16),
-    /// `io_uring`: receive FUSE requests through io_uring.
-    OverIoUring,
     /// `localflocks`: keep flock(2) and fcntl(2) locks local to this mount.
     LocalLocks,
     /// `stable-offsets`: list directories with offsets that hold on every mount.

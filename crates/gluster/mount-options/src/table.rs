@@ -149,12 +149,6 @@ pub static TABLE: Table<Setting> = Table::new(&[
         |value| own(Setting::CopyThreads(value.parse().map_err(|_| "a number from 0 to 255")?)),
     ),
     Row::implemented(
-        "io_uring",
-        "Use FUSE over io_uring; the mount then does not survive its daemon. Needs \
-         /sys/module/fuse/parameters/enable_uring",
-        |_| own(Setting::OverIoUring),
-    ),
-    Row::implemented(
         "defer-entries",
         "Let a run of changes of names or attributes return before the bricks have them. They are lost if the client \
          loses power, even after syncfs(2). After an outage beyond network.ping-timeout, two clients may both have \
@@ -236,6 +230,7 @@ pub static TABLE: Table<Setting> = Table::new(&[
     Row::no_effect("inode-table-size=NUMBER", "the table of inodes grows as needed"),
     Row::no_effect("invalidate-limit=NUMBER", "it limits a queue that this daemon does not have"),
     Row::no_effect("io-engine=NAME", THREADS),
+    Row::no_effect("io_uring", "requests always arrive through /dev/fuse"),
     Row::no_effect(
         "kernel-writeback-cache=yes|no",
         "it only delays writes, which here reach the bricks at once",

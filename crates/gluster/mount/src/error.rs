@@ -53,12 +53,6 @@ pub enum DaemonError {
     Exclusion(io::Error),
     #[error("mount(2): {0}")]
     Mount(io::Error),
-    #[error(
-        "FUSE over io_uring is unsupported or disabled in this kernel (/sys/module/fuse/parameters/enable_uring, kernel.io_uring_disabled)"
-    )]
-    NoIoUring,
-    #[error("a mount with io_uring ends with its daemon; unmount it and mount it again")]
-    NotRestartable,
     #[error("FUSE: {0}")]
     Fuse(io::Error),
     #[error("cannot rebalance the root directory: {}", os_error(.0))]

@@ -144,8 +144,6 @@ pub struct Handler {
     migrating: async_lock::Mutex<()>,
     /// A daemon upgrade and a [`Pause`] stop requests here.
     gate: admission::Gate,
-    /// Unanswered FUSE requests can be resent to a restarted daemon.
-    can_restart: bool,
     /// The kernel allows shared mappings of files opened for direct I/O (Linux 6.6).
     can_map_uncached: bool,
     /// The FUSE node IDs of files that may have cached pages which no lease recall will drop, each with the
@@ -188,10 +186,8 @@ impl Handler {
         if let Some(root) = root {
             nodes.register_root(&root);
         }
-        let has_ring = server.negotiated().flags.contains(InitFlags::OVER_IO_URING);
         Ok(Self {
-            // Only the reactor can commit a reply to the ring.
-            copiers: if has_ring { Copiers::default() } else { connections.reactor.copiers() },
+            copiers: connections.reactor.copiers(),
             is_distributed: volume.is_distributed().into(),
             current: RwLock::new(volume),
             hold: Hold::default(),
@@ -210,7 +206,6 @@ impl Handler {
             reclaiming: async_lock::Mutex::default(),
             migrating: async_lock::Mutex::default(),
             gate: admission::Gate::default(),
-            can_restart: !has_ring,
             can_map_uncached: server.negotiated().flags.contains(InitFlags::DIRECT_IO_ALLOW_MMAP),
             unleased_pages: Mutex::default(),
             cached_reads: cached_reads::CachedReads::default(),

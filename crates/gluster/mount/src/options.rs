@@ -68,8 +68,6 @@ pub struct MountRequest {
     pub burst_length: Option<u32>,
     /// `copy-threads`.
     pub copy_threads: usize,
-    /// `io_uring`.
-    pub over_io_uring: bool,
     /// `background-qlen`: the most background requests that the kernel keeps outstanding.
     pub background_requests: u16,
     pub congestion_threshold: Option<u16>,
@@ -148,7 +146,6 @@ impl MountRequest {
             cache_bytes: supervisor::mount::memory_budget(80 << 20, 16) as usize,
             burst_length: None,
             copy_threads: std::thread::available_parallelism().map_or(0, |cores| (cores.get() - 1).min(4)),
-            over_io_uring: false,
             background_requests: 64,
             congestion_threshold: None,
             oom_score: None,
@@ -220,7 +217,6 @@ impl MountRequest {
             Setting::LogLevel(name) => self.log_level = logging::parse_level(&name).unwrap_or(self.log_level),
             Setting::NegativeTimeout(time) => self.options.negative_timeout = time,
             Setting::OomScore(score) => self.oom_score = Some(score),
-            Setting::OverIoUring => self.over_io_uring = true,
             Setting::LocalLocks => self.options.has_local_locks = true,
             Setting::StableOffsets => self.options.has_stable_offsets = true,
             Setting::PartialListings(is_on) => self.options.allows_partial_listings = is_on,

@@ -42,11 +42,6 @@ pub type Start<'a> = &'a mut dyn FnMut(LocalBoxFuture<'static, ()>);
 
 /// A descriptor that the reactor watches with epoll.
 pub trait Source: AsFd + Send + Sync {
-    /// Whether input arrives through [`Self::receive`].
-    fn can_receive_ahead(&self) -> bool {
-        true
-    }
-
     /// Reads a bounded amount of input and queues it, on any thread. Called when the descriptor is readable, or
     /// writable if `Reactor::watch_writable` asked for that.
     fn receive(&self) {}
@@ -214,7 +209,7 @@ impl Reactor {
             turn_began = Instant::now();
             self.copiers.get().inspect(|copiers| copiers.set_overloaded(load.is_overloaded(turn_began)));
             for source in events.drain(..).filter_map(|event| self.watches.source_of(event)) {
-                match self.copiers.get().filter(|copiers| copiers.take_all() && source.can_receive_ahead()) {
+                match self.copiers.get().filter(|copiers| copiers.take_all()) {
                     Some(copiers) => self.receive_on(copiers, source),
                     None => poll(source, &mut |task| tasks.push(task)),
                 }

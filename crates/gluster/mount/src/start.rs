@@ -132,7 +132,7 @@ pub enum UpgradeError {
     #[error("it is not mounted by Lockstep")]
     ForeignMount,
     #[error(
-        "replacing the daemon needs a mount without io_uring and, if release 0.2.0 or earlier serves it, Linux 6.9"
+        "a mount that release 0.3.0 made with io_uring cannot be upgraded; unmount it and mount it again"
     )]
     NotRestartable,
     #[error("{0}")]

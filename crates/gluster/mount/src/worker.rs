@@ -81,15 +81,15 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
         }
         None => None,
     };
-    let (server, root) = match store.session().map_err(DaemonError::Resume)? {
-        Some(server) if server.negotiated().flags.contains(InitFlags::OVER_IO_URING) => {
-            // The kernel cannot resend the requests that a ring has delivered. What was acknowledged is not lost.
+    let (server, root) = match store.session() {
+        Err(why) => {
+            // The mount ends, but the changes that it has acknowledged must not be lost.
             block_on(volume.replay(inherited));
             block_on(connections.flush_deferred());
-            return Err(DaemonError::NotRestartable);
+            return Err(DaemonError::Resume(why));
         }
-        Some(server) => (server, None),
-        None => {
+        Ok(Some(server)) => (server, None),
+        Ok(None) => {
             let root = root_or_deferred(request, &volume, subdirectory, &connections, &mut wait)?;
             (attach(request, volfile.is_read_only())?, Some(root))
         }

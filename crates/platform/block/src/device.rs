@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use rustix::fs::{Advice, FallocateFlags, Mode, OFlags};
 
 use crate::buffer::{ALIGNMENT_BYTES, Buffer};
-use crate::page_cache;
 use crate::topology::{self, Topology};
 
 /// A disk with blocking, byte-addressed I/O. It may be used from several threads; overlapping requests are
@@ -60,17 +59,6 @@ pub trait Device: Send + Sync {
     /// # Errors
     /// If the disk fails or does not support discards. Callers may ignore this.
     fn discard(&self, offset: u64, len: u64) -> io::Result<()>;
-
-    /// A descriptor from which the caller may read this range itself, into page-aligned memory.
-    fn descriptor_for(&self, _offset: u64, _len: usize) -> Option<BorrowedFd<'_>> {
-        None
-    }
-
-    /// Lets `write` write this range to a descriptor itself, also asynchronously. Returns whether that has succeeded
-    /// and is as good as `write_through`. If not, the caller must write the range in another way.
-    fn write_with(&self, _offset: u64, _len: usize, _write: &dyn Fn(BorrowedFd<'_>) -> bool) -> bool {
-        false
-    }
 
     /// Hints that this range will be read soon.
     fn will_read(&self, offset: u64, len: u64) {
@@ -249,10 +237,6 @@ fn is_aligned(bytes: &[u8], offset: u64, sector_bytes: usize) -> bool {
         && offset.is_multiple_of(sector_bytes as u64)
 }
 
-fn is_whole_pages(offset: u64, len: usize) -> bool {
-    offset.is_multiple_of(ALIGNMENT_BYTES as u64) && len.is_multiple_of(ALIGNMENT_BYTES)
-}
-
 /// Reopens `file` with `O_DIRECT`, if that is supported.
 fn reopen_direct(file: &File) -> Option<File> {
     let mode = rustix::fs::fcntl_getfl(file).ok()? & OFlags::RWMODE;
@@ -270,19 +254,6 @@ impl Device for FileDevice {
         let size_bytes = rustix::fs::seek(&self.file, rustix::fs::SeekFrom::End(0))?;
         self.size_bytes.store(size_bytes, Relaxed);
         Ok(size_bytes)
-    }
-
-    fn descriptor_for(&self, offset: u64, len: usize) -> Option<BorrowedFd<'_>> {
-        let is_direct =
-            self.shared_sector_bytes.is_some() || is_whole_pages(offset, len) && len >= DIRECT_BYTES_MIN;
-        Some(self.direct.as_ref().filter(|_| is_direct).unwrap_or(&self.file).as_fd())
-    }
-
-    fn write_with(&self, offset: u64, len: usize, write: &dyn Fn(BorrowedFd<'_>) -> bool) -> bool {
-        let direct = self.direct.as_ref().filter(|_| is_whole_pages(offset, len));
-        // Readahead may cache the old data meanwhile, and only a synchronous write drops that when it ends.
-        direct.is_some_and(|direct| write(direct.as_fd()))
-            && page_cache::cached_pages(&self.file, offset, len).is_ok_and(|pages| pages == 0)
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
@@ -362,17 +333,6 @@ impl Device for FileDevice {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_callers_write_does_not_count_if_its_range_was_cached_meanwhile() {
-        let image = tempfile::NamedTempFile::new().unwrap();
-        image.as_file().set_len(1 << 20).unwrap();
-        let direct = Some(image.reopen().unwrap());
-        let device = FileDevice { direct, ..FileDevice::open(image.path(), true).unwrap() };
-        let has_cachestat = page_cache::cached_pages(&device.file, 0, 1).is_ok();
-        assert_eq!(device.write_with(0, 8192, &|_| true), has_cachestat);
-        assert!(!device.write_with(0, 8192, &|_| device.write_at(b"old", 4096).is_ok()));
-    }
 
     #[test]
     fn a_large_write_that_fails_goes_through_the_page_cache() {

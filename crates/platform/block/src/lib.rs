@@ -13,7 +13,6 @@ mod claim;
 mod device;
 pub mod loop_ioctl;
 pub mod mountinfo;
-mod page_cache;
 mod topology;
 
 pub use buffer::{ALIGNMENT_BYTES, Buffer, HEADROOM_BYTES, PermanentMemory};

@@ -79,7 +79,6 @@ impl Daemon {
                 (Set::SYS_ADMIN, "mounts, mount namespaces and block device ioctls"),
                 (Set::SYS_CHROOT, "entering the caller's mount namespace"),
                 (Set::SYS_PTRACE, "/proc/PID/ns of callers"),
-                (Set::IPC_LOCK, "io_uring"),
             ],
             Self::Glusterd => &[
                 (Set::SETPCAP, "letting its children reduce their bounding sets"),

@@ -9,10 +9,9 @@ use std::task::Poll;
 use std::thread::{self, Scope};
 
 use crate::abi::InitFlags;
-use crate::call::{Call, ReplyChannel};
+use crate::call::Call;
 use crate::device::Device;
 use crate::notifier::Notifier;
-use crate::ring;
 use crate::session::{InitOptions, Message, Negotiated, Received, Session};
 use readers::Readers;
 
@@ -24,9 +23,6 @@ const THREADS: std::ops::RangeInclusive<usize> = 8..=16;
 /// requests in progress, because RELEASE and FORGET are asynchronous.
 const READERS: std::ops::RangeInclusive<usize> = 4..=16;
 
-/// Minimum and maximum number of threads that serve each per-CPU queue when FUSE runs over io_uring.
-const QUEUE_THREADS: std::ops::RangeInclusive<usize> = 2..=8;
-
 /// A FUSE session with one descriptor for each initial thread that will serve it. If it stores its requests, there is
 /// one of both, and all further threads share that descriptor.
 #[derive(Debug)]
@@ -36,18 +32,9 @@ pub struct Server {
 }
 
 impl Server {
-    /// Answers INIT on a new mount. If `OVER_IO_URING` is negotiated, the mount cannot be
-    /// [resumed](Self::resume).
+    /// Answers INIT on a new mount.
     pub fn start(device: Device, options: &InitOptions) -> io::Result<Self> {
-        let mut options = *options;
-        if options.flags.contains(InitFlags::OVER_IO_URING) && !ring::is_allowed() {
-            options.flags = options.flags.without(InitFlags::OVER_IO_URING);
-        }
-        let mut first = Session::negotiate(Arc::new(device), &options)?;
-        if first.negotiated().flags.contains(InitFlags::OVER_IO_URING) {
-            // FORGET and INTERRUPT still arrive through /dev/fuse.
-            return Ok(Self { sessions: vec![first] });
-        }
+        let mut first = Session::start(Arc::new(device), options)?;
         if !first.negotiated().flags.contains(InitFlags::HAS_RESEND) {
             first.prepare_handover()?;
             return Ok(Self { sessions: vec![first] });
@@ -65,6 +52,10 @@ impl Server {
     /// Resumes the mount of a dead server from all of its `descriptors`, as [`Session::take_over`] does. The unanswered
     /// requests arrive again, marked with `Unique::is_resent`.
     pub fn resume(mut descriptors: Vec<OwnedFd>, negotiated: Negotiated) -> io::Result<Self> {
+        if negotiated.flags.contains(InitFlags::OVER_IO_URING) {
+            let why = "a mount that release 0.3.0 made with io_uring ends with its daemon; unmount it and mount it again";
+            return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+        }
         let has_clones = negotiated.flags.contains(InitFlags::HAS_RESEND) && !descriptors.is_empty();
         let clones = if has_clones { descriptors.split_off(1) } else { Vec::new() };
         let mut sessions = vec![Session::take_over(descriptors, negotiated)?];
@@ -100,12 +91,6 @@ impl Server {
         self.sessions[0].transport().set_nonblocking(true)
     }
 
-    /// If io_uring was negotiated, the ring through which an event loop gets all requests but FORGET and INTERRUPT.
-    pub fn ring(&self) -> io::Result<Option<ring::Ring>> {
-        let start = || ring::Ring::new(self.sessions[0].transport().clone(), self.negotiated());
-        self.negotiated().flags.contains(InitFlags::OVER_IO_URING).then(start).transpose()
-    }
-
     /// Polls for the next request after `stop_blocking`. `Ready(None)` means that the file system was
     /// unmounted.
     pub fn try_next(&mut self) -> io::Result<Poll<Option<Call>>> {
@@ -122,51 +107,24 @@ impl Server {
     /// Gives every request to `handler`, from several threads, until the file system is unmounted. A FORGET must
     /// not wait for another request.
     pub fn run(self, handler: impl Fn(Call) + Sync) -> io::Result<()> {
-        let (handler, negotiated) = (&handler, self.negotiated());
-        let queues = if negotiated.flags.contains(InitFlags::OVER_IO_URING) { ring::queues()? } else { 0 };
+        let handler = &handler;
         let processors = thread::available_parallelism().map_or(1, usize::from);
         let readers = &Readers::new(processors.clamp(*READERS.start(), *READERS.end()));
         let failure: OnceLock<io::Error> = OnceLock::new();
-        let queue_threads = (THREADS.end() / processors).clamp(*QUEUE_THREADS.start(), *QUEUE_THREADS.end());
-        // With larger pages, the kernel's buffers and reads would exceed `max_write_bytes`.
-        let has_pools =
-            negotiated.flags.contains(InitFlags::IO_URING_BUFPOOL) && rustix::param::page_size() == 4096;
-        let add_pool = |queue: u16| match has_pools {
-            true => ring::Pool::add(
-                self.sessions[0].transport(),
-                queue,
-                queue_threads,
-                negotiated.max_write_bytes as usize,
-            ),
-            false => Ok(None),
-        };
-        let pools: Vec<Option<ring::Pool>> = (0..queues).map(add_pool).collect::<io::Result<_>>()?;
         thread::scope(|scope| {
-            let (mut threads, failure) = (Vec::new(), &failure);
-            for number in 0..usize::from(queues) * queue_threads {
-                let (queue, device) = ((number / queue_threads) as u16, self.sessions[0].transport().clone());
-                let pool = pools[usize::from(queue)];
-                let thread = thread::Builder::new().name(format!("fuse/cpu{queue}"));
-                threads.push(
-                    thread.spawn_scoped(scope, move || {
-                        ring::serve(&device, queue, pool, negotiated, handler)
-                    })?,
-                );
-            }
+            let failure = &failure;
             for (number, session) in self.sessions.into_iter().enumerate() {
                 let thread = thread::Builder::new().name(format!("fuse/{number}"));
                 thread.spawn_scoped(scope, move || serve(scope, session, readers, handler, failure))?;
             }
-            threads
-                .into_iter()
-                .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            io::Result::Ok(())
         })?;
         failure.into_inner().map_or(Ok(()), Err)
     }
 }
 
 fn call(session: &Session<Arc<Device>>, message: Message) -> Option<Call> {
-    let call = Call::new(message, ReplyChannel::Device(session.transport().clone()));
+    let call = Call::new(message, session.transport().clone());
     call.inspect_err(|why| tracing::error!(%why, "malformed FUSE request from the kernel")).ok()
 }
 

@@ -68,12 +68,6 @@ impl<T: Transport> Session<T> {
     /// `Unsupported` for a kernel older than FUSE 7.31; `InvalidData` if the first request is not INIT;
     /// `TimedOut` if none arrives; otherwise from the transport.
     pub fn start(transport: T, options: &InitOptions) -> io::Result<Self> {
-        let flags = options.flags.without(InitFlags::OVER_IO_URING);
-        Self::negotiate(transport, &InitOptions { flags, ..*options })
-    }
-
-    /// Like `start`, but may negotiate io_uring. The kernel then waits for the queues to be registered.
-    pub(crate) fn negotiate(transport: T, options: &InitOptions) -> io::Result<Self> {
         let mut waiting = [PollFd::new(&transport, PollFlags::IN)];
         if rustix::io::retry_on_intr(|| rustix::event::poll(&mut waiting, Some(&INIT_TIMEOUT)))? == 0 {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the kernel sent no FUSE INIT"));

@@ -17,8 +17,6 @@ pub enum Setting {
     PanicOnCorruption(bool),
     /// `hostdata=jid=`: the journal to use.
     Journal(u32),
-    /// `io_uring`: receive FUSE requests through io_uring.
-    OverIoUring,
     /// `localflocks`: keep flock(2) and fcntl(2) locks local to this node.
     LocalLocks,
     /// `submounts`, `nosubmounts`: whether other file systems may be mounted on this one.
@@ -106,12 +104,6 @@ pub static TABLE: Table<Setting> = Table::new(&[
         },
     ),
     Row::implemented(
-        "io_uring",
-        "Use FUSE over io_uring, which is faster; the mount then does not survive its daemon. Needs \
-         /sys/module/fuse/parameters/enable_uring",
-        |_| own(Setting::OverIoUring),
-    ),
-    Row::implemented(
         "submounts",
         "Keep what is mounted below a shared mount when another node takes a lock (the default)",
         |_| own(Setting::Submounts(true)),
@@ -181,6 +173,7 @@ pub static TABLE: Table<Setting> = Table::new(&[
         |value| own(Setting::QuotaQuantum(seconds(value)?)),
     ),
     Row::no_effect("nobarrier", "it only trades safety for speed; the disk's cache is still flushed"),
+    Row::no_effect("io_uring", "requests always arrive through /dev/fuse"),
     Row::no_effect("debug", ASSERTIONS),
     Row::no_effect("nodebug", ASSERTIONS),
     Row::no_effect("loccookie", COOKIES),

@@ -37,22 +37,12 @@ pub fn socket_link(sockets: &Path, name: impl AsRef<Path>) -> PathBuf {
 /// Finds the NBD socket of a block device. Returns `None` unless it is a loop device on one of Lockstep's
 /// FUSE files, or has a [`socket_link`].
 pub fn socket_of(device: &Path, sockets: &Path) -> Option<PathBuf> {
-    let linked =
-        || socket_link(sockets, sysfs_directory(device)?.read_link().ok()?.file_name()?).read_link().ok();
-    socket_of_loop_device(device).or_else(|| linked().filter(|path| is_socket(path)))
-}
-
-/// Like [`socket_of`], but ignores any link.
-pub fn socket_of_loop_device(device: &Path) -> Option<PathBuf> {
-    let file = std::fs::read_to_string(sysfs_directory(device)?.join("loop/backing_file")).ok()?;
-    Some(socket_beside(Path::new(file.trim_end_matches('\n')))).filter(|path| is_socket(path))
-}
-
-fn sysfs_directory(device: &Path) -> Option<PathBuf> {
     let number = device.metadata().ok()?.rdev();
-    Some(format!("/sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number)).into())
-}
-
-fn is_socket(path: &Path) -> bool {
-    path.symlink_metadata().is_ok_and(|found| found.file_type().is_socket())
+    let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));
+    let sysfs: PathBuf = format!("/sys/dev/block/{major}:{minor}").into();
+    let socket = match std::fs::read_to_string(sysfs.join("loop/backing_file")) {
+        Ok(file) => socket_beside(Path::new(file.trim_end_matches('\n'))),
+        Err(_) => socket_link(sockets, sysfs.read_link().ok()?.file_name()?).read_link().ok()?,
+    };
+    socket.symlink_metadata().is_ok_and(|found| found.file_type().is_socket()).then_some(socket)
 }

@@ -23,8 +23,6 @@ const START_TIME_MAX: Duration = Duration::from_secs(20);
 pub enum Kind {
     /// Lockstep's GFS2.
     Ours,
-    /// Lockstep's GFS2 with FUSE over io_uring.
-    Rings,
     /// An in-memory file system on Lockstep's FUSE layer, as a baseline that shows the cost of FUSE alone.
     Floor,
     /// ext4 through FUSE.
@@ -34,20 +32,13 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Returns the file systems to benchmark that this kernel supports, Lockstep's GFS2 first.
-    pub fn all() -> Vec<Self> {
-        let may_use_rings = fs::read_to_string("/sys/module/fuse/parameters/enable_uring")
-            .is_ok_and(|allowed| allowed.trim() == "Y");
-        let mut all = vec![Self::Ours, Self::Floor, Self::Fuse2fs, Self::Ext4];
-        all.extend(may_use_rings.then_some(Self::Rings));
-        all
-    }
+    /// The file systems to benchmark, Lockstep's GFS2 first.
+    pub const ALL: [Self; 4] = [Self::Ours, Self::Floor, Self::Fuse2fs, Self::Ext4];
 
     /// Returns the file system's label in the benchmark report.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ours => "ours",
-            Self::Rings => "ours over io_uring",
             Self::Floor => FLOOR,
             Self::Fuse2fs => FUSE2FS,
             Self::Ext4 => EXT4,
@@ -78,7 +69,7 @@ impl Contender {
         fs::create_dir(&directory)?;
         let disk = if kind == Kind::Floor { None } else { Some(disk(&directory.with_extension("img"))?) };
         if let Some(disk) = &disk {
-            let is_ours = matches!(kind, Kind::Ours | Kind::Rings);
+            let is_ours = kind == Kind::Ours;
             let mut make =
                 if is_ours { Command::new(interop::program_under_test()) } else { Command::new("mkfs.ext4") };
             if is_ours {
@@ -107,11 +98,9 @@ impl Contender {
             Ok(())
         };
         match self.kind {
-            Kind::Ours | Kind::Rings => {
-                let options = if self.kind == Kind::Rings { "io_uring" } else { "defaults" };
+            Kind::Ours => {
                 let mut ours = Command::new(interop::program_under_test());
-                output(ours.args(["mount.gfs2", disk]).arg(&self.directory).args(["-o", options]))
-                    .map(drop)?;
+                output(ours.args(["mount.gfs2", disk]).arg(&self.directory)).map(drop)?;
             }
             Kind::Ext4 => output(Command::new("mount").arg(disk).arg(&self.directory)).map(drop)?,
             Kind::Fuse2fs => serve(Command::new("fuse2fs").arg("-f").arg(disk).arg(&self.directory))?,

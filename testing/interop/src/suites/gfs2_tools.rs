@@ -88,18 +88,6 @@ const SCENARIOS: &[Scenario<TempDir>] = &[
         run: |scratch| script(scratch, include_str!("gfs2_tools/rescue.sh")),
     },
     Scenario {
-        name: "over-io-uring",
-        quick: true,
-        needs: &[Need::All(RINGS), Need::Program("python3"), Need::Program("qemu-img")],
-        run: |scratch| script(scratch, include_str!("gfs2_tools/io_uring.sh")),
-    },
-    Scenario {
-        name: "zero-copy",
-        quick: true,
-        needs: &[Need::All(RINGS), Need::Linux(7, 3), Need::Program("python3")],
-        run: |scratch| script(scratch, include_str!("gfs2_tools/zero_copy.sh")),
-    },
-    Scenario {
         name: "the-namespace-ends",
         quick: true,
         needs: MOUNTS,
@@ -109,13 +97,6 @@ const SCENARIOS: &[Scenario<TempDir>] = &[
 
 const MOUNTS: &[Need] =
     &[Need::Root, Need::Path("/dev/fuse"), Need::Program("fsck.gfs2"), Need::Personality("mount.gfs2")];
-
-const RINGS: &[Need] = &[
-    Need::Root,
-    Need::Path("/sys/module/fuse/parameters/enable_uring"),
-    Need::Program("fsck.gfs2"),
-    Need::Personality("mount.gfs2"),
-];
 
 /// Runs the selected scenarios of the `gfs2-tools` suite, and returns whether all passed.
 pub fn run(selection: &Selection) -> anyhow::Result<bool> {

@@ -48,7 +48,6 @@ const SCENARIOS: &[Scenario<Stage>] = &[
     scenario("io-errors", |stage| stage.play("io_errors")),
     scenario("resize", |stage| stage.play("resize")),
     scenario("gfs2", |stage| stage.play("gfs2")),
-    scenario("gfs2-zero-copy", |stage| stage.play("gfs2_zero_copy")),
     scenario("udev", |stage| stage.play("udev")),
     scenario("fallback", |stage| stage.play("fallback")),
     scenario("peer-lost", Stage::peer_lost),

@@ -80,7 +80,7 @@ impl Growth<'_> {
         for chunk in std::iter::once(first).chain(more.chunks(ENTRIES_MAX)) {
             self.update_rindex(file, |tx| {
                 let end = Inode::new(tx, file).attributes()?.size;
-                FileData::new(tx, file).plan_write(end, chunk.as_bytes().into())
+                FileData::new(tx, file).plan_write(end, chunk.as_bytes())
             })?;
         }
         // Preallocate space for the first entry of the next growth.

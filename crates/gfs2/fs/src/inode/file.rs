@@ -10,7 +10,6 @@ use crate::error::{Abort, AtBlock, Attempt};
 use crate::inode::bmap::BlockMap;
 use crate::transaction::Transaction;
 use crate::transaction::data_write::WriteSource;
-use crate::transaction::payload::Payload;
 
 /// One contiguous part of a file read, and where its bytes come from: the cache, the device or a hole.
 #[derive(Debug)]
@@ -108,15 +107,14 @@ impl<'t, 'c> FileData<'t, 'c> {
     ///
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG.
-    pub fn plan_write(&mut self, offset: u64, payload: Payload<'_>) -> Attempt<()> {
+    pub fn plan_write(&mut self, offset: u64, payload: &[u8]) -> Attempt<()> {
         let dinode = self.regular_dinode()?;
         let end = offset.checked_add(payload.len() as u64).filter(|end| *end <= SIZE_MAX);
         let end = end.ok_or(Abort::Refused(Errno::FBIG))?;
         let now = self.tx.now();
         if dinode.is_stuffed() && end <= self.tx.core.geometry.stuffed_bytes_max as u64 {
             let (_, content) = self.tx.modify_dinode(self.ino)?;
-            content[offset as usize..end as usize]
-                .copy_from_slice(payload.bytes().map_err(Abort::unreadable)?);
+            content[offset as usize..end as usize].copy_from_slice(payload);
         } else {
             // The content of a system file is metadata.
             if !dinode.is_stuffed() && end <= dinode.size.get() && !dinode.flags().contains(Flags::SYSTEM) {
@@ -138,7 +136,7 @@ impl<'t, 'c> FileData<'t, 'c> {
     fn allocate_range(
         &mut self,
         range: Range<u64>,
-        payload: Option<Payload<'_>>,
+        payload: Option<&[u8]>,
         is_journaled: bool,
     ) -> Attempt<()> {
         let size = self.block_bytes();
@@ -155,8 +153,7 @@ impl<'t, 'c> FileData<'t, 'c> {
             let len = (extent.blocks * size - within).min(range.end - at);
             let from = (at - range.start) as usize;
             if is_journaled {
-                let bytes = payload.map(Payload::bytes).transpose().map_err(Abort::unreadable)?;
-                let part = bytes.map(|bytes| &bytes[from..from + len as usize]);
+                let part = payload.map(|payload| &payload[from..from + len as usize]);
                 self.write_journaled(physical, within as usize, len, part, is_new)?;
             } else {
                 let whole = physical * size..(physical + extent.blocks) * size;

@@ -28,9 +28,6 @@ pub enum OpenError {
         "the file system was made for a cluster ({0}); if no other node has it mounted, use `-o lockproto=lock_nolock`"
     )]
     NeedsCluster(String),
-    /// The named mount option is not supported when several nodes share the file system (`lock_dlm`).
-    #[error("the option `{0}` is not supported with lock_dlm; omit it")]
-    SingleNodeOnly(&'static str),
     /// Writing one block would rewrite its neighbors in the sector, which other nodes may have locked.
     #[error(
         "the block size ({block_bytes}) is smaller than the device's logical sector size ({sector_bytes}), which is unsupported \

@@ -1,7 +1,6 @@
 //! The operations that access or free file data. They lock the inode, because they take several steps.
 
 use std::ops::Range;
-use std::os::fd::BorrowedFd;
 
 use gfs2_format::dinode::Flags;
 use rustix::io::Errno;
@@ -17,15 +16,10 @@ use crate::inode::file::{FileData, ReadSegment, SIZE_MAX, Seek};
 use crate::inode::io_lock::WHOLE_FILE;
 use crate::quota::charge::QuotaRecords;
 use crate::transaction::data_write::WriteMode;
-use crate::transaction::payload::Payload;
 
 /// Maximum number of pointer blocks that one transaction processes when freeing a file. Halved until it fits
 /// the journal.
 const FREE_STEPS_MAX: u32 = 64;
-
-/// Takes a descriptor, an offset in it, and a range of the read's buffer. Returns whether it has read that part
-/// itself, in which case the buffer does not get it.
-type Bypass<'a> = dyn FnMut(BorrowedFd<'_>, u64, Range<usize>) -> bool + 'a;
 
 /// The result of a read that may fill the kernel's page cache.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -66,31 +60,19 @@ impl FileRequest<'_> {
     /// # Errors
     /// EISDIR, EIO.
     pub fn read(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<usize, Error> {
-        self.read_bypassing(ino, offset, into, &mut |_, _, _| false).map(|read| read.len)
+        self.read_extent(ino, offset, into).map(|read| read.len)
     }
 
-    /// Like `read`, but first offers each part that lies on the disk to `bypass`.
+    /// Like `read`, but also returns the holes.
     ///
     /// # Errors
     /// EISDIR, EIO.
-    pub fn read_bypassing(
-        &self,
-        ino: u64,
-        offset: u64,
-        into: &mut [u8],
-        bypass: &mut Bypass<'_>,
-    ) -> Result<ReadExtent, Error> {
+    pub fn read_extent(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<ReadExtent, Error> {
         let _guard = self.lock_inode(ino, self.blocks_of(offset, into.len()), LockMode::Shared)?;
-        self.read_locked(ino, offset, into, bypass)
+        self.read_locked(ino, offset, into)
     }
 
-    pub(super) fn read_locked(
-        &self,
-        ino: u64,
-        offset: u64,
-        into: &mut [u8],
-        bypass: &mut Bypass<'_>,
-    ) -> Result<ReadExtent, Error> {
+    pub(super) fn read_locked(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<ReadExtent, Error> {
         let mut rest = into;
         let (mut done, mut holes) = (0, Vec::new());
         for segment in self.runner.run(|tx| FileData::new(tx, ino).plan_read(offset, rest.len()))? {
@@ -101,12 +83,7 @@ impl FileRequest<'_> {
             let (here, more) = std::mem::take(&mut rest).split_at_mut(len);
             match segment {
                 ReadSegment::Bytes(bytes) => here.copy_from_slice(&bytes),
-                ReadSegment::Disk { offset, .. } => {
-                    let disk = self.state.device.descriptor_for(offset, len);
-                    if !disk.is_some_and(|disk| bypass(disk, offset, done..done + len)) {
-                        self.state.device.read_at(here, offset)?;
-                    }
-                }
+                ReadSegment::Disk { offset, .. } => self.state.device.read_at(here, offset)?,
                 ReadSegment::Zeroes(_) => {
                     here.fill(0);
                     holes.push(offset + done as u64..offset + (done + len) as u64);
@@ -122,31 +99,19 @@ impl FileRequest<'_> {
     /// # Errors
     /// ENOSPC, EDQUOT, EFBIG or EPERM, in which case nothing was written. After EIO, any part may have been.
     pub fn write(&self, ino: u64, offset: u64, payload: &[u8]) -> Result<(), Error> {
-        self.write_in_mode(ino, offset, payload.into(), WriteMode::Cached)
+        self.write_in_mode(ino, offset, payload, WriteMode::Cached)
     }
 
     /// Like `write`. With `WriteMode::Direct`, data that replaces committed data is on the disk when this returns.
-    pub fn write_in_mode(
-        &self,
-        ino: u64,
-        offset: u64,
-        payload: Payload<'_>,
-        mode: WriteMode,
-    ) -> Result<(), Error> {
-        if payload.len() == 0 {
+    pub fn write_in_mode(&self, ino: u64, offset: u64, payload: &[u8], mode: WriteMode) -> Result<(), Error> {
+        if payload.is_empty() {
             return Ok(());
         }
         let _guard = self.lock_blocks_for_write(ino, &self.blocks_of(offset, payload.len()))?;
         self.write_locked(ino, offset, payload, mode)
     }
 
-    fn write_locked(
-        &self,
-        ino: u64,
-        offset: u64,
-        payload: Payload<'_>,
-        mode: WriteMode,
-    ) -> Result<(), Error> {
+    fn write_locked(&self, ino: u64, offset: u64, payload: &[u8], mode: WriteMode) -> Result<(), Error> {
         self.prepare_extension(ino, offset)?;
         self.runner.run_with(payload, mode, |tx| FileData::new(tx, ino).plan_write(offset, payload))
     }
@@ -179,7 +144,7 @@ impl FileRequest<'_> {
         }
         let begun = HandoverKey::WriteOffset(request);
         let written = match offset.or_else(|| handover.get(begun)) {
-            Some(offset) => self.write_in_mode(ino, offset, payload.into(), mode).map(|()| offset),
+            Some(offset) => self.write_in_mode(ino, offset, payload, mode).map(|()| offset),
             None => self.append_reporting(ino, payload, |offset| handover.set(begun, offset)),
         };
         if let Ok(offset) = written {
@@ -194,7 +159,7 @@ impl FileRequest<'_> {
         let _guard = self.lock_inode_for_write(ino)?;
         let end = self.attributes(ino)?.size;
         report(end);
-        self.write_locked(ino, end, payload.into(), WriteMode::Cached).map(|()| end)
+        self.write_locked(ino, end, payload, WriteMode::Cached).map(|()| end)
     }
 
     /// The number of bytes that the owner of an inode can still allocate, within the free space and the quotas.

@@ -37,7 +37,7 @@ impl FileRequest<'_> {
         };
         let blocks = self.blocks_of(offset, into.len());
         let _guard = self.lock_for_pages(ino, &blocks, mode, |glocks| glocks.note_page_read(name))?;
-        self.read_locked(ino, offset, into, &mut |_, _, _| false)
+        self.read_locked(ino, offset, into)
     }
 
     /// Locks an inode in the mode that `mode` returns, and applies `transition` while that answer still holds. Waits

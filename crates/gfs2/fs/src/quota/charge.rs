@@ -122,7 +122,6 @@ impl<'t, 'c> QuotaRecords<'t, 'c> {
         // The exclusive glock invalidates other nodes' cached copies.
         self.tx.require_glocks(&[(LockName::quota(id), LockMode::Exclusive)])?;
         self.tx.core.quotas.stage(id, *quota);
-        FileData::new(self.tx, self.tx.core.system_inodes.quota)
-            .plan_write(id.offset(), quota.as_bytes().into())
+        FileData::new(self.tx, self.tx.core.system_inodes.quota).plan_write(id.offset(), quota.as_bytes())
     }
 }

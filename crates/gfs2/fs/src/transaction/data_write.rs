@@ -1,10 +1,7 @@
 //! The writes of file data that an attempt queues. They bypass the journal.
 
 use std::borrow::Cow;
-use std::io;
 use std::ops::Range;
-
-use super::payload::Payload;
 
 /// A write of file data that bypasses the journal. A file system operation queues it, and it is performed
 /// after the operation has succeeded but before its transaction commits.
@@ -60,11 +57,11 @@ impl WriteSource {
         }
     }
 
-    pub fn bytes<'a>(&'a self, payload: Payload<'a>) -> io::Result<Cow<'a, [u8]>> {
-        Ok(match self {
+    pub fn bytes<'a>(&'a self, payload: &'a [u8]) -> Cow<'a, [u8]> {
+        match self {
             Self::Bytes(bytes) => Cow::Borrowed(bytes),
             Self::Zeroes(len) => Cow::Owned(vec![0; *len as usize]),
-            Self::Payload { range, .. } => Cow::Borrowed(&payload.bytes()?[range.clone()]),
-        })
+            Self::Payload { range, .. } => Cow::Borrowed(&payload[range.clone()]),
+        }
     }
 }

@@ -7,7 +7,6 @@
 //! commit nor a replay of the redo log can therefore overwrite newer data. A block that is freed stays dirty too.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -15,7 +14,6 @@ use gfs2_format::BlockSize;
 
 use super::cache::Block;
 use super::data_write::DataWrite;
-use super::payload::Payload;
 use crate::inode::file::ReadSegment;
 
 /// A commit writes one run of adjacent blocks at a time, while fsync(2) and other nodes wait. It is due at half this
@@ -83,23 +81,23 @@ impl DirtyData {
         &self,
         writes: &mut Vec<DataWrite>,
         new_blocks: Vec<u64>,
-        payload: Payload<'_>,
-    ) -> io::Result<BufferedWrites> {
+        payload: &[u8],
+    ) -> BufferedWrites {
         let mut buffered = BufferedWrites { new_blocks, parts: Vec::new() };
         if self.blocks.is_empty() && buffered.new_blocks.is_empty() {
-            return Ok(buffered);
+            return buffered;
         }
         for write in std::mem::take(writes) {
             for (part, is_dirty) in self.divide(write.offset..write.end(), &buffered.new_blocks) {
                 let source = write.source.slice(part.start - write.offset..part.end - write.offset);
                 if is_dirty {
-                    buffered.parts.push((part.start, source.bytes(payload)?.into_owned()));
+                    buffered.parts.push((part.start, source.bytes(payload).into_owned()));
                 } else {
                     writes.push(DataWrite { offset: part.start, source });
                 }
             }
         }
-        Ok(buffered)
+        buffered
     }
 
     /// Adds the result of `take_from` to the running transaction, which has the number `generation`.

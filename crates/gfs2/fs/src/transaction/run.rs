@@ -10,7 +10,6 @@ use rustix::io::Errno;
 use threads::MutexGuard;
 
 use super::data_write::{DataWrite, WriteMode, WriteSource};
-use super::payload::Payload;
 use super::state::Core;
 use super::{Completed, Requester, Transaction};
 use crate::context::{Credentials, RequestContext};
@@ -98,13 +97,13 @@ impl<'a> Runner<'a> {
 
     /// Runs an operation, retrying it after fetching any blocks, glocks or journal space that it lacked.
     pub fn run<T>(&self, operation: impl FnMut(&mut Transaction<'_>) -> Attempt<T>) -> Result<T, Error> {
-        self.run_with(Payload::Memory(&[]), WriteMode::Cached, operation)
+        self.run_with(&[], WriteMode::Cached, operation)
     }
 
     /// Like `run`, for an operation that writes file data. Its writes may refer to ranges of `payload`.
     pub fn run_with<T>(
         &self,
-        payload: Payload<'_>,
+        payload: &[u8],
         mode: WriteMode,
         mut operation: impl FnMut(&mut Transaction<'_>) -> Attempt<T>,
     ) -> Result<T, Error> {
@@ -258,7 +257,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    fn write_data(&self, payload: Payload<'_>, writes: &[DataWrite], mode: WriteMode) -> io::Result<()> {
+    fn write_data(&self, payload: &[u8], writes: &[DataWrite], mode: WriteMode) -> io::Result<()> {
         let write = |bytes: &[u8], offset| match mode {
             WriteMode::Cached => self.state.device.write_at(bytes, offset),
             WriteMode::Direct => self.state.device.write_through(bytes, offset),
@@ -273,26 +272,14 @@ impl<'a> Runner<'a> {
                 [DataWrite { offset, source: WriteSource::Zeroes(len) }] => {
                     self.write_zeroes(*offset..offset + len)
                 }
-                [one] if self.write_lent(payload, one) => Ok(()),
-                [one] => write(&one.source.bytes(payload)?, one.offset),
+                [one] => write(&one.source.bytes(payload), one.offset),
                 parts => {
-                    let bytes: Vec<_> =
-                        parts.iter().map(|part| part.source.bytes(payload)).collect::<io::Result<_>>()?;
+                    let bytes: Vec<_> = parts.iter().map(|part| part.source.bytes(payload)).collect();
                     write(&bytes.concat(), parts[0].offset)
                 }
             }?;
         }
         Ok(())
-    }
-
-    /// Returns whether the disk has taken the data without a copy. If not, the usual way also reports the disk's error.
-    fn write_lent(&self, payload: Payload<'_>, write: &DataWrite) -> bool {
-        let (Payload::Lent(data), WriteSource::Payload { range, .. }) = (payload, &write.source) else {
-            return false;
-        };
-        self.state
-            .device
-            .write_with(write.offset, range.len(), &|disk| data.write_to(disk, write.offset, range.clone()))
     }
 
     /// Withdraws unless the write was an overwrite: new blocks already belong to the file, and their stale contents must

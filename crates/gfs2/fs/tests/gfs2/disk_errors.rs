@@ -88,7 +88,7 @@ fn a_lost_overwrite_is_charged_to_its_file() {
     let (fs, [a, b], is_broken) = broken(Failing::Writes);
     assert!(
         fs.request().write(a, 10, &[2; 100]).is_err()
-            && fs.request().write_in_mode(b, 10, [2; 100][..].into(), WriteMode::Direct).is_err()
+            && fs.request().write_in_mode(b, 10, &[2; 100], WriteMode::Direct).is_err()
     );
     assert_eq!(
         [Some(a), Some(b), None].map(|ino| fs.journal().last_write_failure(ino)),

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use fuse::abi::{
-    BmapIn, FOPEN_CACHE_DIR, FOPEN_DIRECT_IO, FOPEN_IO_URING_ZERO_COPY, FOPEN_KEEP_CACHE, FOPEN_NOFLUSH,
-    FOPEN_PARALLEL_DIRECT_WRITES, LseekIn, OpenOut, READ_LOCKOWNER, RELEASE_FLOCK_UNLOCK, ReadIn, ReleaseIn,
+    BmapIn, FOPEN_CACHE_DIR, FOPEN_DIRECT_IO, FOPEN_KEEP_CACHE, FOPEN_NOFLUSH, FOPEN_PARALLEL_DIRECT_WRITES,
+    LseekIn, OpenOut, READ_LOCKOWNER, RELEASE_FLOCK_UNLOCK, ReadIn, ReleaseIn,
 };
 use fuse::{Answer, Call, Errno, Request};
 use gfs2_fs::{Attributes, FileRequest, Flags, HandoverKey, HandoverStore, RequestContext, Seek};
@@ -18,9 +18,6 @@ use crate::uncached_files::BYPASSES_CACHE;
 /// The `whence` values of lseek(2) that the kernel passes on.
 const SEEK_DATA: u32 = 3;
 const SEEK_HOLE: u32 = 4;
-
-/// A smaller file is mostly read from memory, from where lent pages are slower to fill.
-const ZERO_COPY_BYTES_MIN: u64 = 1 << 20;
 
 fn access_mode(flags: u32) -> i32 {
     flags as i32 & libc::O_ACCMODE
@@ -85,11 +82,6 @@ impl Handler {
         if access == libc::O_RDWR && self.mappings.opened(inode, caller.is_hidden()) {
             opened.open_flags &= !FOPEN_KEEP_CACHE;
         }
-        // A file that is opened for writing alone, or for direct I/O, may yet become large.
-        let may_be_large = inode.size >= ZERO_COPY_BYTES_MIN || access == libc::O_WRONLY || is_direct;
-        if self.is_over_io_uring && may_be_large && !inode.flags.contains(Flags::JDATA) {
-            opened.open_flags |= FOPEN_IO_URING_ZERO_COPY;
-        }
         Ok(opened)
     }
 
@@ -98,11 +90,10 @@ impl Handler {
         !self.is_shared && self.low_space.is_none()
     }
 
-    /// Makes a file that has just been created for writing only bypass the page cache. With io_uring, its writes could
-    /// occupy the queue of the reads that dropping their pages waits for.
+    /// Makes a file that has just been created for writing only bypass the page cache.
     pub(super) fn bypass_cache(&self, ino: u64, flags: u32, opened: &mut OpenOut) {
         let is_plain = access_mode(flags) == libc::O_WRONLY && flags as i32 & libc::O_DIRECT == 0;
-        if is_plain && self.can_drop_written_pages() && !self.is_over_io_uring {
+        if is_plain && self.can_drop_written_pages() {
             self.uncached_files.created(ino);
             opened.open_flags |= FOPEN_DIRECT_IO;
             opened.fh |= BYPASSES_CACHE;
@@ -150,8 +141,6 @@ impl Handler {
         Ok(Answer::Done)
     }
 
-    /// Answers a READ. A part that cannot go straight into the request's pages is read the usual way, which also
-    /// reports a disk's error.
     pub(super) fn read(&self, call: Call, read: ReadIn) {
         let (ino, caller) = (self.ino(call.request().node), Caller::of(&call.request()));
         // Direct reads carry a lock owner; reads that fill the page cache do not.
@@ -165,12 +154,10 @@ impl Handler {
         if !fills_shared_cache {
             self.update_atime(&files, ino, false, read.flags);
         }
-        call.answer_read_into_pages(read.size, |into, mut pages| {
+        call.answer_read(read.size, |into| {
             let extent = match fills_shared_cache {
                 true => files.read_for_page_cache(ino, read.offset, into),
-                false => files.read_bypassing(ino, read.offset, into, &mut |disk, at, part| {
-                    pages.as_mut().is_some_and(|pages| pages.read(disk, at, part).is_ok())
-                }),
+                false => files.read_extent(ino, read.offset, into),
             };
             let extent = extent.map_err(errno_of)?;
             if fills_shared_cache {

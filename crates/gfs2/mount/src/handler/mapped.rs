@@ -13,8 +13,7 @@ use crate::caller::{Caller, inodes_mapped_for_writing, is_mapped_by_any_process}
 use crate::kernel_cache::{notify_within, spawn_notification};
 use crate::mappings::{WHOLE_FILE, WriteBack};
 
-/// How long a request waits for a writeback. That may never end: a recovery or a freeze can block it, and with io_uring
-/// the waiting requests can occupy its queue.
+/// How long a request waits for a writeback. That may never end: a recovery or a freeze can block it.
 const WRITE_BACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long chattr(1) waits for a writeback, after which it fails.

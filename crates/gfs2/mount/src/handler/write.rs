@@ -8,7 +8,7 @@ use fuse::abi::{
     WriteIn,
 };
 use fuse::{Errno, Request};
-use gfs2_fs::{Attributes, Error, FileRequest, Flags, HandoverStore, Payload, RequestContext, WriteMode};
+use gfs2_fs::{Attributes, Error, FileRequest, Flags, HandoverStore, RequestContext, WriteMode};
 use logging::LogLimit;
 use rustix::thread::CapabilitySet;
 
@@ -51,12 +51,7 @@ fn log_lost_store(ino: u64, write: &WriteIn, errno: Errno) {
 
 impl Handler {
     /// Executes a WRITE on a single-node mount, and returns its offset.
-    pub(super) fn write(
-        &self,
-        request: &Request<'_>,
-        write: &WriteIn,
-        data: Payload<'_>,
-    ) -> Result<u64, Errno> {
+    pub(super) fn write(&self, request: &Request<'_>, write: &WriteIn, bytes: &[u8]) -> Result<u64, Errno> {
         let (ino, caller) = (self.ino(request.node), Caller::of(request));
         let files =
             &self.fs.request_with(RequestContext { caller: Some(&caller), ..RequestContext::default() });
@@ -65,7 +60,7 @@ impl Handler {
         let _turn = is_protected(&inode).then(|| self.await_earlier_parts(request, write));
         let done = self
             .admit_write(files, request, &inode, write)
-            .and_then(|()| files.write_in_mode(ino, write.offset, data, mode_of(write)));
+            .and_then(|()| files.write_in_mode(ino, write.offset, bytes, mode_of(write)));
         if let Some(low_space) = &self.low_space {
             low_space.written(&self.fs, request.node, ino, write, &done);
         }

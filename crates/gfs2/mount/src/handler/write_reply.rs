@@ -1,19 +1,13 @@
 //! Answers a WRITE, once the kernel's page cache has nothing older than it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use fuse::{Answer, Call, Operation};
-use gfs2_fs::{HandoverKey, HandoverStore, Payload, WriteMode};
+use gfs2_fs::{HandoverKey, HandoverStore, WriteMode};
 
 use super::Handler;
 use super::write::{is_append, is_writeback, mode_of};
-use crate::kernel_cache::{notify_within, spawn_notification};
-use crate::lent_pages::LentPages;
-
-/// Writes that wait for an invalidation can occupy the io_uring queue of the read that it waits for. They are then answered,
-/// and the invalidation follows that read.
-const RING_WAIT_MAX: Duration = Duration::from_millis(250);
+use crate::kernel_cache::spawn_notification;
 
 impl Handler {
     pub(super) fn answer_write(&self, call: Call) {
@@ -37,13 +31,9 @@ impl Handler {
             false => bytes.into(),
         };
         let handover = self.shared.as_ref().map(|shared| Arc::clone(&shared.handover));
-        // Only an io_uring mount lends data. It is not shared, and no write bypasses its page cache.
-        let written = match (&handover, call.lent_data()) {
-            (Some(handover), _) => self.write_shared(&request, write, &content, handover),
-            (None, Some(pages)) => {
-                self.write(&request, write, Payload::Lent(&LentPages::new(pages, size as usize)))
-            }
-            (None, None) => self.write(&request, write, Payload::Memory(&content)),
+        let written = match &handover {
+            Some(handover) => self.write_shared(&request, write, &content, handover),
+            None => self.write(&request, write, &content),
         };
         // A page may have been read since the first check.
         let unanswered = unanswered.or_else(|| track(written.ok()?));
@@ -58,10 +48,6 @@ impl Handler {
         // reads which this thread may have to answer.
         let notifier = self.notifier.clone();
         let invalidate = move || drop(notifier.invalidate_inode(node, offset as i64, size.into()));
-        if self.is_over_io_uring {
-            // Without a thread the call is dropped, and so answered with EIO.
-            return notify_within(RING_WAIT_MAX, invalidate).map_or((), |_| answer());
-        }
         let started = spawn_notification(move || {
             invalidate();
             answer();

@@ -33,8 +33,6 @@ impl Locking {
             None => Ok(Self::Local),
             // Ignore `locktable=`: the superblock's name is the one that other nodes use.
             Some(own) if request.options.is_nolock => Ok(Self::Exclusive(own)),
-            // io_uring has a fixed number of threads, and all of them could end up waiting for another node.
-            Some(_) if request.over_io_uring => Err(OpenError::SingleNodeOnly("io_uring").into()),
             Some(own) => Ok(Self::Shared(request.lock_table.clone().unwrap_or(own))),
         }
     }

@@ -12,7 +12,7 @@ pub(super) enum WorkerError {
     #[error("{0}")]
     Open(#[from] OpenError),
     #[error(
-        "a mount with io_uring, or on a lock manager of the first release, cannot be resumed after its daemon has exited; unmount it and mount it again"
+        "a mount on a lock manager of the first release cannot be resumed after its daemon has exited; unmount it and mount it again"
     )]
     NotRestartable,
     #[error("cannot take over the previous daemon's locks: {0}; unmount the file system and mount it again")]
@@ -21,10 +21,6 @@ pub(super) enum WorkerError {
     Join(#[from] dlm::JoinError),
     #[error("{0}")]
     LockTable(#[from] dlm::LockTableInUse),
-    #[error(
-        "FUSE over io_uring is unsupported or disabled in this kernel (/sys/module/fuse/parameters/enable_uring, kernel.io_uring_disabled)"
-    )]
-    NoIoUring,
     #[error("the device is write-protected; mount it with `-o ro`")]
     WriteProtected,
     #[error("cannot read the read-only device: {0}; if it is a DRBD Secondary, promote it")]

@@ -38,17 +38,7 @@ pub(super) fn mount(
     if is_shared && !request.has_local_locks {
         options.flags = options.flags.or(InitFlags::FLOCK_LOCKS).or(InitFlags::POSIX_LOCKS);
     }
-    if request.over_io_uring {
-        options.flags = options.flags.or(InitFlags::OVER_IO_URING);
-        // Zero copy needs a descriptor of the disk, and DRBD is reached through a socket.
-        if std::env::var_os(crate::start::DRBD_SOCKET_VARIABLE).is_none() {
-            options.flags = options.flags.or(InitFlags::IO_URING_BUFPOOL);
-        }
-    }
-    let started = Server::start(device, &options).map_err(system("cannot mount")).and_then(|server| {
-        let has_io_uring = server.negotiated().flags.contains(InitFlags::OVER_IO_URING);
-        if request.over_io_uring && !has_io_uring { Err(WorkerError::NoIoUring) } else { Ok(server) }
-    });
+    let started = Server::start(device, &options).map_err(system("cannot mount"));
     let detach = || namespace::run_in(caller, || fuse::detach(&request.directory));
     started.inspect_err(|_| drop(detach()))
 }

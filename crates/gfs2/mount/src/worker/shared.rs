@@ -29,7 +29,7 @@ pub(super) fn open(
     options: &Options,
     table: &str,
     waits_for_quorum: bool,
-    redo: Option<RedoLog>,
+    redo: RedoLog,
     supervisor: Option<&mut Supervisor>,
 ) -> Result<Mounted, WorkerError> {
     let report_wait: &dyn Fn(&str) = &|until| notify_helper(&format!("{WAITING_PREFIX}{until}"));
@@ -41,7 +41,7 @@ pub(super) fn open(
         .map_err(io::Error::from)
         .map_err(system("cannot get random bytes"))?;
     let mut is_restartable = false;
-    if let Some((supervisor, redo)) = supervisor.zip(redo)
+    if let Some(supervisor) = supervisor
         && dlm
             .allow_resume(u64::from_le_bytes(token), Arc::clone(&handover) as Arc<dyn HandoverStore>)
             .map_err(OpenError::from)?

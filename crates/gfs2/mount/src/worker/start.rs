@@ -43,12 +43,10 @@ pub(super) fn mount(
     caller: &str,
     mut supervisor: Option<&mut Supervisor>,
 ) -> Result<Started, WorkerError> {
-    let redo = (!request.over_io_uring).then(new_redo_log).transpose()?;
+    let redo = new_redo_log()?;
     if let Some(supervisor) = &mut supervisor {
         supervisor.remove(shared::LOCKS).map_err(supervisor_failed)?;
-        if let Some(redo) = &redo {
-            supervisor.store(REDO, &[], &[redo.as_fd()]).map_err(supervisor_failed)?;
-        }
+        supervisor.store(REDO, &[], &[redo.as_fd()]).map_err(supervisor_failed)?;
     }
     let exclusive_open = busy_device::claim(&request.device).map_err(|why| match why.kind() {
         std::io::ErrorKind::ResourceBusy => system("the device is in use")(why),
@@ -90,9 +88,6 @@ pub(super) fn resume(
 ) -> Result<Started, WorkerError> {
     let Predecessor { session, locks, redo } = predecessor;
     let locks = locking.shared_table().map(|_| locks.ok_or(WorkerError::NotRestartable)).transpose()?;
-    if request.over_io_uring {
-        return Err(WorkerError::NotRestartable);
-    }
     let redo = match redo {
         Some(memory) => {
             RedoLog::inherit(memory).map_err(system("cannot read the previous worker's redo log"))?
@@ -115,7 +110,7 @@ pub(super) fn resume(
     let server = resume_session(session).map_err(system("cannot resume the FUSE session"))?;
     let mounted = match locks {
         Some(locks) => shared::resume(device, &options, request, locks, redo, &server, supervisor)?,
-        None => open_single_node(device, &options, Some(redo))?,
+        None => open_single_node(device, &options, redo)?,
     };
     let resends = mounted.shared.as_ref().map(|shared| PendingResends {
         session: server.session().clone(),
@@ -131,9 +126,8 @@ fn new_redo_log() -> Result<RedoLog, WorkerError> {
 fn open_single_node(
     device: Box<dyn Device>,
     options: &Options,
-    redo: Option<RedoLog>,
+    redo: RedoLog,
 ) -> Result<Mounted, WorkerError> {
-    let is_restartable = redo.is_some();
-    let (fs, completed) = FileSystem::open_with_redo(device, options, redo)?;
-    Ok(Mounted { fs: Arc::new(fs), completed, shared: None, is_restartable })
+    let (fs, completed) = FileSystem::open_with_redo(device, options, Some(redo))?;
+    Ok(Mounted { fs: Arc::new(fs), completed, shared: None, is_restartable: true })
 }

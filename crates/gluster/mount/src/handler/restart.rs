@@ -88,9 +88,6 @@ impl Handler {
         if request.unique.is_resent() {
             return call.answer(Ok(Answer::Ioctl(0, Vec::new())));
         }
-        if !self.can_restart {
-            return call.answer(Err(Errno::OPNOTSUPP));
-        }
         tracing::info!("upgrade requested; exiting so that a new daemon takes over");
         std::thread::spawn(|| {
             std::thread::sleep(DRAIN_TIMEOUT);

@@ -35,11 +35,6 @@ pub(super) fn attach(request: &MountRequest, is_read_only: bool) -> Result<Serve
     };
     let device = place.attach_labelled(&request.directory, &request.labels).map_err(DaemonError::Mount)?;
     let server = Server::start(device, &init_options(request)).map_err(DaemonError::Fuse)?;
-    if request.over_io_uring && !server.negotiated().flags.contains(InitFlags::OVER_IO_URING) {
-        drop(server);
-        fuse::detach(&request.directory).map_err(DaemonError::Mount)?;
-        return Err(DaemonError::NoIoUring);
-    }
     if let Err(why) = widen_read_ahead(&request.directory) {
         tracing::info!(%why, "cannot raise the kernel's read-ahead above 128 KiB");
     }
@@ -83,7 +78,6 @@ fn init_options(request: &MountRequest) -> InitOptions {
         locks,
         privileges,
         if request.allows_id_mapping { ALLOW_IDMAP } else { InitFlags::default() },
-        if request.over_io_uring { InitFlags::OVER_IO_URING } else { InitFlags::default() },
     ];
     InitOptions {
         flags: flags.into_iter().fold(InitFlags::default(), InitFlags::or),

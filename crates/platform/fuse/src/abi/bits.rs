@@ -41,8 +41,6 @@ pub const FOPEN_STREAM: u32 = 1 << 4;
 pub const FOPEN_NOFLUSH: u32 = 1 << 5;
 /// In `open_out.open_flags`: allow concurrent direct writes to the file.
 pub const FOPEN_PARALLEL_DIRECT_WRITES: u32 = 1 << 6;
-/// In `open_out.open_flags`: reads lend their pages to the server. This crate supports it only for read-only opens.
-pub const FOPEN_IO_URING_ZERO_COPY: u32 = 1 << 8;
 
 /// `FUSE_GETATTR_FH` of `getattr_in.getattr_flags`: `fh` is valid.
 pub const GETATTR_FH: u32 = 1 << 0;

@@ -75,10 +75,8 @@ impl InitFlags {
     pub const NO_EXPORT_SUPPORT: Self = Self(1 << 38);
     /// `FUSE_HAS_RESEND`: the kernel understands `FUSE_NOTIFY_RESEND` (7.40).
     pub const HAS_RESEND: Self = Self(1 << 39);
-    /// `FUSE_OVER_IO_URING`: requests arrive through io_uring. Only `Server` supports this.
+    /// `FUSE_OVER_IO_URING`: requests arrive through io_uring, which no server of this crate supports.
     pub const OVER_IO_URING: Self = Self(1 << 41);
-    /// `FUSE_HAS_IO_URING_BUFPOOL`: queues have buffer pools, and support zero copy. Only `Server::run` uses this.
-    pub const IO_URING_BUFPOOL: Self = Self(1 << 43);
 
     /// Whether all bits of `other` are set.
     pub const fn contains(self, other: Self) -> bool {

@@ -5,8 +5,7 @@ use bytes::Bytes;
 
 use super::WRITE_HEADROOM_BYTES;
 use crate::abi::{InitFlags, opcode};
-use crate::request::{Malformed, Operation, Request, Unique, header};
-use crate::ring::PoolBuffer;
+use crate::request::{Malformed, Request, Unique, header};
 use crate::store::StoredRequest;
 
 /// The undecoded bytes of one request, in a buffer that keeps a WRITE's payload page-aligned.
@@ -20,10 +19,6 @@ pub struct Message {
     len: usize,
     /// The features negotiated in FUSE's INIT. They determine the layout of some request structures.
     flags: InitFlags,
-    /// On a zero-copy queue, the data of a READ or WRITE is here instead of in `buffer`.
-    pooled: Option<PoolBuffer>,
-    /// The data of a WRITE is only in the pages that it has lent.
-    lends_data: bool,
     /// If the session stores its requests, the request is here instead of in `buffer`.
     stored: Option<Box<StoredRequest>>,
     /// After [`Self::share`], the request is here instead of in `buffer`.
@@ -47,7 +42,7 @@ pub struct Receipt {
 
 impl Message {
     pub(crate) fn new(buffer: Buffer, headroom: usize, len: usize, flags: InitFlags) -> Self {
-        Self { buffer, headroom, len, flags, pooled: None, lends_data: false, stored: None, shared: None }
+        Self { buffer, headroom, len, flags, stored: None, shared: None }
     }
 
     pub(crate) fn stored(request: StoredRequest, flags: InitFlags) -> Self {
@@ -58,22 +53,6 @@ impl Message {
     /// Whether the request comes from a predecessor's store. The kernel does not know it as resent.
     pub(crate) fn is_inherited(&self) -> bool {
         self.stored.as_ref().is_some_and(|stored| stored.is_inherited())
-    }
-
-    pub(crate) fn set_pool_buffer(&mut self, buffer: PoolBuffer) {
-        self.pooled = Some(buffer);
-    }
-
-    pub(crate) fn leave_data_lent(&mut self) {
-        self.lends_data = true;
-    }
-
-    pub(crate) fn lends_data(&self) -> bool {
-        self.lends_data
-    }
-
-    pub(crate) fn is_pooled(&self) -> bool {
-        self.pooled.is_some()
     }
 
     fn bytes(&self) -> &[u8] {
@@ -98,13 +77,7 @@ impl Message {
     /// # Errors
     /// If it is malformed. Its [`unique`](Self::unique) can still be answered with EIO.
     pub fn request(&self) -> Result<Request<'_>, Malformed> {
-        let mut request =
-            Request { buffer: self.shared.as_ref(), ..Request::parse(self.bytes(), self.flags)? };
-        if let (Operation::Write(write, data), Some(pooled)) = (&mut request.operation, &self.pooled) {
-            let missing = Malformed::Length { opcode: request.opcode, len: write.size, have: pooled.len() };
-            *data = if self.lends_data { &[] } else { pooled.get(..data.len()).ok_or(missing)? };
-        }
-        Ok(request)
+        Ok(Request { buffer: self.shared.as_ref(), ..Request::parse(self.bytes(), self.flags)? })
     }
 
     /// The request's id, or `None` if even the header is incomplete.
@@ -115,17 +88,6 @@ impl Message {
     pub(crate) fn is_forget(&self) -> bool {
         header(self.bytes())
             .is_some_and(|header| matches!(header.opcode, opcode::FORGET | opcode::BATCH_FORGET))
-    }
-
-    /// Up to `len` page-aligned bytes of the buffer, for building a reply in place. Overwrites the request's
-    /// payload.
-    pub(crate) fn payload_mut(&mut self, len: usize) -> &mut [u8] {
-        if let Some(pooled) = &mut self.pooled {
-            let len = len.min(pooled.len());
-            return &mut pooled[..len];
-        }
-        self.buffer.set_len(len.min(self.buffer.capacity()));
-        &mut self.buffer
     }
 
     /// Takes the page-aligned data of a WRITE. For other requests, it is whatever follows the headroom.

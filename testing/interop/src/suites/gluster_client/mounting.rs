@@ -97,7 +97,6 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("deferral-outlives-the-bricks", false, |_| deferred_across_a_restart()),
     scenario("deferral-reports-errors", false, |_| deferred_error()),
     scenario("deferral-reports-a-full-disk", false, |_| deferred_on_a_full_disk()),
-    scenario("mount-over-io-uring", false, |_| check(Lockstep, "over_io_uring")),
 ];
 
 const CHECKS: &str = concat!(

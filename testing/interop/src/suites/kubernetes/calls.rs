@@ -269,7 +269,7 @@ pub fn statuses() {
             invalid,
             "`server` is unknown",
         ),
-        (PublishRequest { volume_capability: Some(flagged("io_uring")), ..good() }, invalid, "`io_uring`"),
+        (PublishRequest { volume_capability: Some(flagged("exclusive")), ..good() }, invalid, "`exclusive`"),
     ] {
         refused(plugins.publish(request), code, text);
     }

@@ -303,32 +303,6 @@ gfs2() {
     umount /mnt
 }
 
-# The MiB that a process has copied with system calls.
-mib_of() { awk '/^[rw]char/ { sum += $2 } END { print int(sum / 1048576) }' "/proc/$1/io"; }
-
-gfs2_zero_copy() {
-    echo Y >/sys/module/fuse/parameters/enable_uring
-    rejoin_with ublk
-    lockstep mkfs.gfs2 -O -p lock_nolock -J 8 /dev/drbd0
-    lockstep mount.gfs2 /dev/drbd0 /mnt -o io_uring
-    head -c 16M /dev/urandom >/tmp/data
-    mount_worker=$(pgrep -f 'gfs2 --[w]orker')
-    before=$(mib_of "$mount_worker")
-    dd if=/tmp/data of=/mnt/data bs=1M oflag=direct conv=fsync
-    # The DRBD worker copies writes, so that both disks get the same bytes.
-    before=$((before + $(mib_of "$(worker)")))
-    dd if=/mnt/data bs=1M iflag=direct | cmp - /tmp/data
-    [ $(($(mib_of "$mount_worker") + $(mib_of "$(worker)") - before)) -le 2 ]
-    umount /mnt
-    drbdadm secondary r0
-    drbdadm primary r0
-    /usr/sbin/fsck.gfs2 -n /dev/drbd0
-    mount -i -t gfs2 /dev/drbd0 /mnt
-    cmp /tmp/data /mnt/data
-    umount /mnt
-    rejoin_with ''
-}
-
 udev() {
     udevadm test "/sys/block/$(kernel_name)" 2>&1 | grep 'SYSTEMD_ALIAS=/dev/drbd0 /dev/drbd/by-res/r0'
     udevadm test "/sys/block/$(kernel_name)" 2>&1 | grep 'UDEV_DISABLE_PERSISTENT_STORAGE_RULES_FLAG=1'

@@ -150,31 +150,3 @@ def full_disk_is_reported():
         assert failure == errno.ENOSPC and set(made) <= set(os.listdir(b / top.name)), failure
         (b / 'filler').unlink(), time.sleep(2)
     assert 'cannot complete' not in log(a), log(a)
-
-def over_io_uring():
-    switch = Path('/sys/module/fuse/parameters/enable_uring')
-    before = switch.read_text()
-    try:
-        switch.write_text('N')
-        assert 'io_uring is unsupported' in refused(f'mkdir /mnt/a; mount -t glusterfs {SERVER}:/v /mnt/a -o io_uring')[1]
-        switch.write_text('Y')
-        a, b = mount('a', f'io_uring,{ALWAYS}'), mount('b')
-    finally:
-        switch.write_text(before)
-    with open(a / 'lock', 'w') as held:
-        fcntl.lockf(held, fcntl.LOCK_EX)
-        blocked = [spawn(lambda: fcntl.lockf(open(a / 'lock', 'w'), fcntl.LOCK_EX)) for _ in range(40)]
-        until(lambda: waiters(a) == 40)
-        blocked.pop().kill()
-        until(lambda: waiters(a) == 39)
-        change_like_a_local_tree(a, b, 4)
-    finish(*blocked)
-    data = os.urandom(20 << 20)
-    (b / 'large').write_bytes(data), (a / 'copy').write_bytes((a / 'large').read_bytes())
-    assert (b / 'copy').read_bytes() == data
-    assert 'io_uring' in refused(f'mount.glusterfs --upgrade {a}')[1]
-    worker = daemon(a)
-    make_chain(a / 'last')
-    os.kill(worker, signal.SIGKILL)
-    check_chain(b / 'last')
-    until(lambda: error(os.listdir, a) == errno.ENOTCONN)
