@@ -448,8 +448,6 @@ pub enum Action {
         tag: Tag,
         volume: u16,
         range: SectorRange,
-        /// The application request whose own memory may take the data instead.
-        into: Option<IoRequestId>,
     },
     /// Writes to the backing device.
     Write {

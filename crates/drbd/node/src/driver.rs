@@ -245,12 +245,7 @@ impl<P: Ports> Driver<P> {
 
     fn execute(&mut self, action: Action) {
         match action {
-            Action::Read { tag, volume, range, into } => {
-                if into.is_some_and(|request| {
-                    self.ports.read_into_request(volume, DiskToken::data(tag), request, range)
-                }) {
-                    return self.payloads.mark_in_place(Payload(tag.0));
-                }
+            Action::Read { tag, volume, range } => {
                 let buffer = Buffer::new(range.bytes() as usize);
                 let op = DiskOp::Read { offset: range.byte_offset(), buffer };
                 self.ports.submit_disk_op(volume, Area::Data, DiskToken::data(tag), op);
@@ -310,7 +305,7 @@ impl<P: Ports> Driver<P> {
                 self.ports.close(socket, drain);
             }
             Action::Complete { volume, request, outcome } => {
-                let outcome = outcome.map(|slice| slice.and_then(|slice| self.payloads.take_read(slice)));
+                let outcome = outcome.map(|slice| slice.map(|slice| self.payloads.take_read(slice)));
                 self.ports.complete(volume, request, outcome);
             }
             Action::Gather { payload, len, slices } => self.payloads.gather(payload, len, &slices),

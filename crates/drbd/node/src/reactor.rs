@@ -9,7 +9,6 @@ mod fixed_buffers;
 #[cfg(test)]
 mod tests;
 mod uring;
-mod zero_copy;
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -23,14 +22,11 @@ use drbd_engine::event::IoFault;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
 use rustix::io::Errno;
-use units::SectorRange;
 
 use crate::driver::{DiskOp, DiskToken};
 pub use disk::Disk;
 use disk::Transfer;
-use fixed_buffers::ZERO_COPY_SLOTS;
 use uring::Uring;
-use zero_copy::{Progress, ZeroCopyRead};
 
 /// Maximum number of ready descriptors reported by one wait. The rest are reported by the next.
 const EVENTS_PER_TURN: usize = 64;
@@ -81,7 +77,6 @@ type CallResult = (usize, io::Result<usize>);
 enum Entry {
     Free { next: Option<usize> },
     Disk { token: DiskToken, disk: Rc<Disk>, op: DiskOp, done_bytes: usize },
-    ZeroCopy { token: DiskToken, disk: Rc<Disk>, read: ZeroCopyRead },
 }
 
 /// The channel through which disk threads deliver results and wake the reactor.
@@ -183,33 +178,7 @@ impl Reactor {
         self.issue(index);
     }
 
-    /// Starts a read into `pages`, or returns false if that is impossible or would be slower. Its completion has a
-    /// buffer only if the pages could not be used after all.
-    pub fn read_into(
-        &mut self,
-        token: DiskToken,
-        disk: &Rc<Disk>,
-        range: SectorRange,
-        pages: ublk::Pages,
-    ) -> bool {
-        // The index of the read's entry is also its slot in the table of fixed buffers.
-        let has_slot: bool = self.free.unwrap_or(self.entries.len()) < ZERO_COPY_SLOTS.into();
-        if self.uring.is_none() || !has_slot || range.bytes() < zero_copy::BYTES_MIN {
-            return false;
-        }
-        let index = self.insert(Entry::ZeroCopy {
-            token,
-            disk: Rc::clone(disk),
-            read: ZeroCopyRead::new(pages, range),
-        });
-        self.issue(index);
-        true
-    }
-
     fn issue(&mut self, index: usize) {
-        if let (Entry::ZeroCopy { disk, read, .. }, Some(uring)) = (&self.entries[index], &mut self.uring) {
-            return uring.queue(index, read.command(disk.as_fd(), index as u16));
-        }
         let Entry::Disk { disk, op, done_bytes, .. } = &mut self.entries[index] else { return };
         let ended = || {
             let results = self.results.clone();
@@ -321,20 +290,6 @@ impl Reactor {
     /// Handles the result of the system call for the disk operation at `index`. Returns `None` if the call
     /// was interrupted or partial and has been reissued.
     fn completed(&mut self, index: usize, result: io::Result<usize>) -> Option<Completion> {
-        if let Entry::ZeroCopy { token, ref disk, ref mut read } = self.entries[index] {
-            match read.advance(result) {
-                Progress::Continue => {}
-                Progress::Retry(op) => {
-                    self.entries[index] = Entry::Disk { token, disk: Rc::clone(disk), op, done_bytes: 0 }
-                }
-                Progress::Filled => {
-                    self.remove(index);
-                    return Some(Completion::Disk { token, outcome: Ok(None) });
-                }
-            }
-            self.issue(index);
-            return None;
-        }
         let Entry::Disk { op, done_bytes, .. } = &mut self.entries[index] else { return None };
         let total_bytes: usize = match op {
             DiskOp::Read { buffer, .. } => buffer.len(),

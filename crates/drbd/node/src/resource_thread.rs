@@ -4,7 +4,6 @@ mod commands;
 mod input_clock;
 mod last_sector;
 mod left_behind;
-mod lent_pages;
 mod network;
 mod ports;
 mod requests;
@@ -95,7 +94,6 @@ struct SystemPorts {
     resizers: HashMap<u16, Resizer>,
     requests: FxHashMap<IoRequestId, RequestOrigin>,
     request_counter: u64,
-    lent_pages: lent_pages::LentPages,
     pending_commands: HashMap<CommandId, Sender<Outcome>>,
     /// The volume of each unanswered `Attach`. Its disk is open already, and is closed if the engine refuses it.
     attaching: HashMap<CommandId, u16>,
@@ -206,7 +204,6 @@ impl ResourceThread {
             resizers: HashMap::new(),
             requests: FxHashMap::default(),
             request_counter: 0,
-            lent_pages: lent_pages::LentPages::default(),
             pending_commands: HashMap::new(),
             attaching: HashMap::new(),
             command_counter: 0,
@@ -252,10 +249,7 @@ impl ResourceThread {
             self.driver.ports.clock.input_received();
             for completion in completions.drain(..) {
                 match completion {
-                    Completion::Disk { token, outcome } => {
-                        self.driver.ports.take_back_pages(token);
-                        self.driver.disk_done(token, outcome);
-                    }
+                    Completion::Disk { token, outcome } => self.driver.disk_done(token, outcome),
                     Completion::Ready(key) => self.ready(key),
                 }
             }

@@ -26,11 +26,6 @@ impl<T> InFlight<T> {
         RequestId(u64::from(*generation) << 32 | u64::from(index))
     }
 
-    pub(crate) fn get(&self, id: RequestId) -> Option<&T> {
-        let (generation, slot) = self.slots.get(id.0 as u32 as usize)?;
-        slot.as_ref().filter(|_| u64::from(*generation) == id.0 >> 32)
-    }
-
     /// Removes and returns an entry. Returns `None` if the id is unknown or was already removed.
     pub(crate) fn remove(&mut self, id: RequestId) -> Option<T> {
         let (index, of_generation) = (id.0 as u32, (id.0 >> 32) as u32);

@@ -98,14 +98,8 @@ pub trait Frontend: AsFd {
         false
     }
 
-    /// Completes a request. For a successful read, the buffer must hold the whole range, unless the request's
-    /// [`pages`](Self::pages) have been filled.
+    /// Completes a request. For a successful read, the buffer must hold the whole range.
     fn complete(&mut self, id: RequestId, outcome: Result<Option<Buffer>, Fault>);
-
-    /// The client's memory for a read, if a disk can fill it without a copy.
-    fn pages(&self, _id: RequestId) -> Option<ublk::Pages> {
-        None
-    }
 
     /// Sends the replies that [`complete`](Self::complete) has queued. Call it once per batch, before
     /// waiting.

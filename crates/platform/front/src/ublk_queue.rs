@@ -11,7 +11,7 @@ use block::Buffer;
 use parking_lot::Mutex;
 use rustix::fs::FileType;
 use rustix::io::Errno;
-use ublk::{Device, Operation, Pages, Queue, Tag};
+use ublk::{Device, Operation, Queue, Tag};
 
 use crate::batch::Batch;
 use crate::extent::{Access, BadExtent, sectors};
@@ -26,22 +26,20 @@ pub struct UblkQueue {
     queue: Queue,
     size_bytes: Arc<AtomicU64>,
     in_flight: InFlight<Tag>,
-    lends_pages: bool,
 }
 
 impl UblkQueue {
-    /// Opens the queue through a temporary device node beside `node`. With `lends_pages`, a disk may fill the pages of a
-    /// read itself. That read can then complete only when the disk has answered.
+    /// Opens the queue through a temporary device node beside `node`.
     ///
     /// # Errors
     /// If the device is gone or has another server.
-    pub fn open(device: Device, node: &Path, lends_pages: bool) -> io::Result<Self> {
+    pub fn open(device: Device, node: &Path) -> io::Result<Self> {
         let number = device.queue_number()?;
         let file = StagedNode::beside(node)
             .and_then(|staged| staged.open(FileType::CharacterDevice, number, Access::ReadWrite))
             .map_err(io::Error::other)?;
         let size_bytes = Arc::new(device.geometry()?.size_bytes.into());
-        Ok(Self { device, queue: Queue::new(file)?, size_bytes, in_flight: InFlight::new(), lends_pages })
+        Ok(Self { device, queue: Queue::new(file)?, size_bytes, in_flight: InFlight::new() })
     }
 
     pub fn resizer(&self) -> UblkResizer {
@@ -90,10 +88,6 @@ impl Frontend for UblkQueue {
             Some(tag) => self.queue.complete(tag, outcome.map_err(Errno::from)),
             None => tracing::error!(?id, "completion for a request that is not in flight"),
         }
-    }
-
-    fn pages(&self, id: RequestId) -> Option<Pages> {
-        self.in_flight.get(id).filter(|_| self.lends_pages).map(|tag| self.queue.pages(tag))
     }
 
     fn send_replies(&mut self) {

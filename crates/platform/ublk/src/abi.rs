@@ -17,8 +17,6 @@ pub const TRY_STOP_DEV: u32 = read_write::<ControlCommand>(b'u', 0x17) as _;
 
 pub const FETCH_REQ: u32 = read_write::<IoCommand>(b'u', 0x20) as _;
 pub const COMMIT_AND_FETCH_REQ: u32 = read_write::<IoCommand>(b'u', 0x21) as _;
-pub const REGISTER_IO_BUF: u32 = read_write::<IoCommand>(b'u', 0x23) as _;
-pub const UNREGISTER_IO_BUF: u32 = read_write::<IoCommand>(b'u', 0x24) as _;
 
 pub const RES_OK: i32 = 0;
 
@@ -28,8 +26,7 @@ pub fn data_offset(tag: u16) -> u64 {
 }
 
 /// The features that every device uses.
-pub const FEATURES: [(&str, u64); 7] = [
-    ("UBLK_F_SUPPORT_ZERO_COPY", 1 << 0),
+pub const FEATURES: [(&str, u64); 6] = [
     ("UBLK_F_USER_RECOVERY", 1 << 3),
     ("UBLK_F_USER_RECOVERY_REISSUE", 1 << 4),
     ("UBLK_F_USER_COPY", 1 << 7),

@@ -10,7 +10,7 @@ mod device;
 mod queue;
 
 pub use device::{Device, Geometry, check_support};
-pub use queue::{Operation, Pages, Queue, Request, Tag};
+pub use queue::{Operation, Queue, Request, Tag};
 
 /// The number of requests that can be in flight.
 const DEPTH: u16 = 128;

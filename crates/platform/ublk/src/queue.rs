@@ -4,10 +4,9 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
-use std::sync::Arc;
 
 use block::Buffer;
-use io_uring::{IoUring, opcode, squeue, types};
+use io_uring::{IoUring, opcode, types};
 use rustix::io::Errno;
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 
@@ -19,30 +18,6 @@ const DESCRIPTORS_BYTES: usize = DEPTH as usize * size_of::<IoDescriptor>();
 /// Identifies a request until it is completed.
 #[derive(Debug)]
 pub struct Tag(u16);
-
-/// The memory of a request, which an io_uring can use as a fixed buffer. The request must not be completed while this
-/// value exists, because its tag would pass to another request.
-#[derive(Debug)]
-pub struct Pages {
-    file: Arc<File>,
-    tag: u16,
-}
-
-impl Pages {
-    /// The command that enters the pages into an empty `slot` of the buffer table of the ring that runs it.
-    pub fn register(&self, slot: u16) -> squeue::Entry {
-        command(&self.file, abi::REGISTER_IO_BUF, self.tag, 0, slot.into())
-    }
-
-    pub fn unregister(&self, slot: u16) -> squeue::Entry {
-        command(&self.file, abi::UNREGISTER_IO_BUF, self.tag, 0, slot.into())
-    }
-}
-
-fn command(file: &File, operation: u32, tag: u16, result: i32, addr: u64) -> squeue::Entry {
-    let command = zerocopy::transmute!(IoCommand { q_id: 0, tag, result, addr });
-    opcode::UringCmd16::new(types::Fd(file.as_raw_fd()), operation).cmd(command).build()
-}
 
 #[derive(Debug)]
 pub enum Operation {
@@ -67,7 +42,7 @@ pub struct Request {
 /// known, so an idle queue has none.
 pub struct Queue {
     ring: IoUring,
-    file: Arc<File>,
+    file: File,
     /// The kernel's table of requests, indexed by tag.
     descriptors: *const IoDescriptor,
 }
@@ -84,7 +59,7 @@ impl Queue {
             mmap(std::ptr::null_mut(), DESCRIPTORS_BYTES, ProtFlags::READ, MapFlags::SHARED, &file, 0)?
         }
         .cast();
-        let mut queue = Self { ring, file: Arc::new(file), descriptors };
+        let mut queue = Self { ring, file, descriptors };
         (0..DEPTH).for_each(|tag| queue.push_command(abi::FETCH_REQ, tag, 0));
         Ok(queue)
     }
@@ -96,13 +71,11 @@ impl Queue {
     }
 
     fn push_command(&mut self, operation: u32, tag: u16, result: i32) {
-        let entry = command(&self.file, operation, tag, result, 0).user_data(tag.into());
+        let command = zerocopy::transmute!(IoCommand { q_id: 0, tag, result, addr: 0 });
+        let file = types::Fd(self.file.as_raw_fd());
+        let entry = opcode::UringCmd16::new(file, operation).cmd(command).build().user_data(tag.into());
         // SAFETY: the command refers to no memory.
         unsafe { self.ring.submission().push(&entry) }.expect("each tag has at most one command");
-    }
-
-    pub fn pages(&self, Tag(tag): &Tag) -> Pages {
-        Pages { file: Arc::clone(&self.file), tag: *tag }
     }
 
     /// Passes the completions to the kernel.
@@ -166,15 +139,16 @@ impl Queue {
         Some(Request { tag: Tag(tag), operation, offset_bytes: start_sector.saturating_mul(512), len_bytes })
     }
 
-    /// Queues the completion of a request for the next [`submit`](Self::submit). A read needs all of its data,
-    /// unless its [`Pages`] have been filled.
+    /// Queues the completion of a request for the next [`submit`](Self::submit). A read needs all of its data.
     pub fn complete(&mut self, Tag(tag): Tag, outcome: Result<Option<Buffer>, Errno>) {
         let IoDescriptor { op_flags, nr_sectors, .. } = self.descriptor(tag);
         let len = nr_sectors as usize * 512;
         let copies = |data: &[u8]| self.file.write_all_at(data, abi::data_offset(tag)).is_ok();
         let result: i32 = match (op_flags as u8, outcome) {
             (_, Err(errno)) => -errno.raw_os_error(),
-            (abi::OP_READ, Ok(Some(data))) if !data.get(..len).is_some_and(copies) => {
+            (abi::OP_READ, Ok(data))
+                if !data.as_ref().and_then(|data| data.get(..len)).is_some_and(copies) =>
+            {
                 -Errno::IO.raw_os_error()
             }
             (abi::OP_READ | abi::OP_WRITE, Ok(_)) => len as i32,

@@ -37,8 +37,6 @@ const fn scenario(name: &'static str, run: fn(&mut Stage) -> anyhow::Result<()>)
 
 const SCENARIOS: &[Scenario<Stage>] = &[
     Scenario { quick: true, ..scenario("data", |stage| stage.play("data")) },
-    scenario("zero-copy", |stage| stage.play("zero_copy")),
-    scenario("zero-copy-reads-end", |stage| stage.play("zero_copy_reads_end")),
     scenario("hung-disk", |stage| stage.play("hung_disk")),
     scenario("roles", |stage| stage.play("roles")),
     scenario("secondary", |stage| stage.play("secondary")),

@@ -174,7 +174,7 @@ impl PeerReader<'_> {
         }
         device.disk_ops.start(tag, DiskOpKind::PeerRead);
         device.counters.disk_read_kib += range.bytes() / 1024;
-        ctx.out.push(Action::Read { tag, volume, range, into: None });
+        ctx.out.push(Action::Read { tag, volume, range });
     }
 
     /// Refuses a peer read of sectors that this disk cannot supply, although it stays UpToDate.

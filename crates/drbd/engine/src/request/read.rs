@@ -77,9 +77,7 @@ impl Reader<'_> {
         device.disk_ops.start(tag, DiskOpKind::Read);
         device.counters.disk_read_kib += range.bytes() / 1024;
         device.load.record(range);
-        // A request cannot be completed while a hung disk may still write to its memory.
-        let may_time_out = device.disk.as_ref().is_some_and(|disk| disk.options.disk_timeout_ds != 0);
-        ctx.out.push(Action::Read { tag, volume, range, into: (!may_time_out).then_some(request) });
+        ctx.out.push(Action::Read { tag, volume, range });
     }
 
     pub(super) fn complete_local_read(&mut self, volume: u16, tag: Tag) {

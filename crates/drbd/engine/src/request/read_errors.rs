@@ -86,7 +86,7 @@ impl DiskFailures<'_> {
         let start = block * BLOCK_SECTORS;
         let range = SectorRange::new(start, BLOCK_SECTORS.min(size_sectors - start));
         device.disk_ops.start(tag, DiskOpKind::Probe);
-        self.ctx.out.push(Action::Read { tag, volume, range, into: None });
+        self.ctx.out.push(Action::Read { tag, volume, range });
     }
 
     pub(super) fn probe_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {

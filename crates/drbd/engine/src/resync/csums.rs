@@ -42,7 +42,7 @@ impl Resyncer<'_> {
             resync.await_checksum(range.start, tag);
             self.device.disk_ops.start(tag, DiskOpKind::ChecksumRead { range });
             self.device.counters.disk_read_kib += range.bytes() / 1024;
-            self.ctx.out.push(Action::Read { tag, volume: self.volume, range, into: None });
+            self.ctx.out.push(Action::Read { tag, volume: self.volume, range });
         } else if resync.savings().is_thin(range) {
             self.connection.send(self.ctx, self.volume, Packet::RsThinReq(request), None);
         } else {

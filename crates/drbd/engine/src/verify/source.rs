@@ -78,7 +78,7 @@ impl Verifier<'_> {
         };
         self.device.disk_ops.start(tag, DiskOpKind::VerifyRead { range });
         self.device.counters.disk_read_kib += range.bytes() / 1024;
-        self.ctx.out.push(Action::Read { tag, volume: self.volume, range, into: None });
+        self.ctx.out.push(Action::Read { tag, volume: self.volume, range });
     }
 
     /// Compares the local copy of a block with the target's digest, once it has been read.

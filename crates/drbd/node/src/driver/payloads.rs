@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use block::Buffer;
 use drbd_engine::event::{Payload, Slice};
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::FxHashMap;
 
 use super::Chunk;
 
@@ -15,8 +15,6 @@ use super::Chunk;
 #[derive(Debug, Default)]
 pub(super) struct Payloads {
     buffers: FxHashMap<Payload, Rc<Buffer>>,
-    /// The reads whose data goes directly into their request's memory, so that they have no buffer.
-    in_place: FxHashSet<Payload>,
     counter: u64,
 }
 
@@ -31,23 +29,16 @@ impl Payloads {
 
     /// Stores a buffer under a handle that the engine has chosen.
     pub fn insert(&mut self, payload: Payload, buffer: Buffer) {
-        // A read in place falls back to a buffer if the request's memory cannot be used after all.
-        self.in_place.remove(&payload);
         self.buffers.insert(payload, Rc::new(buffer));
-    }
-
-    pub fn mark_in_place(&mut self, payload: Payload) {
-        self.in_place.insert(payload);
     }
 
     /// Frees a buffer. The handle of a failed or completed read has none.
     pub fn release(&mut self, payload: Payload) {
         self.buffers.remove(&payload);
-        self.in_place.remove(&payload);
     }
 
     pub fn count(&self) -> usize {
-        self.buffers.len() + self.in_place.len()
+        self.buffers.len()
     }
 
     pub fn buffer(&self, payload: Payload) -> &Rc<Buffer> {
@@ -59,10 +50,9 @@ impl Payloads {
         Chunk { buffer, offset: slice.offset as usize, len: slice.len as usize }
     }
 
-    /// Removes the data of a completed read, so that the frontend can own it without a copy. Returns `None` if the
-    /// data is already in the request's memory.
-    pub fn take_read(&mut self, slice: Slice) -> Option<Chunk> {
-        let chunk = if self.in_place.contains(&slice.payload) { None } else { Some(self.chunk(slice)) };
+    /// Removes the data of a completed read, so that the frontend can own it without a copy.
+    pub fn take_read(&mut self, slice: Slice) -> Chunk {
+        let chunk = self.chunk(slice);
         self.release(slice.payload);
         chunk
     }
@@ -115,21 +105,8 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_fell_back_to_a_buffer_returns_it() {
-        let mut payloads = Payloads::default();
-        payloads.mark_in_place(Payload(7));
-        payloads.insert(Payload(7), Buffer::copy_of(&[3; 512]));
-        let chunk = payloads.take_read(Slice { payload: Payload(7), offset: 0, len: 512 });
-        assert_eq!(chunk.unwrap().bytes(), [3; 512]);
-        assert_eq!(payloads.count(), 0);
-    }
-
-    #[test]
     #[should_panic(expected = "Payload(8) has no buffer")]
-    fn only_a_read_in_place_completes_without_a_buffer() {
-        let mut payloads = Payloads::default();
-        payloads.mark_in_place(Payload(7));
-        assert!(payloads.take_read(Slice { payload: Payload(7), offset: 0, len: 512 }).is_none());
-        payloads.take_read(Slice { payload: Payload(8), offset: 0, len: 512 });
+    fn no_read_completes_without_a_buffer() {
+        Payloads::default().take_read(Slice { payload: Payload(8), offset: 0, len: 512 });
     }
 }

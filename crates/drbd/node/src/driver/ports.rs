@@ -10,7 +10,6 @@ use drbd_engine::event::{CommandId, IoRequestId, Level, RequestError, SocketId, 
 use drbd_engine::handlers::HandlerCall;
 use drbd_engine::resync_after::ResyncActivity;
 use drbd_format::meta::{DiskSizes, LastKnown};
-use units::SectorRange;
 
 use super::BitmapPackets;
 
@@ -96,17 +95,6 @@ pub trait Ports {
     fn now(&self) -> Instant;
     /// Starts a disk operation. Its completion is reported to [`Driver::disk_done`].
     fn submit_disk_op(&mut self, volume: u16, area: Area, token: DiskToken, op: DiskOp);
-    /// Starts a read from the data device into an application's own memory, and returns false if that is not possible.
-    /// The read may then succeed without a buffer.
-    fn read_into_request(
-        &mut self,
-        _volume: u16,
-        _token: DiskToken,
-        _request: IoRequestId,
-        _range: SectorRange,
-    ) -> bool {
-        false
-    }
     /// The current sizes of a volume's devices, or `None` if it is diskless or they cannot be determined.
     fn disk_sizes(&mut self, volume: u16) -> Option<DiskSizes>;
     /// Closes the volume's devices once their operations in flight have completed.

@@ -35,11 +35,6 @@ impl DeviceKind {
         }
     }
 
-    /// A forced detach cannot end a read whose pages a hung disk has, so zero copy must be asked for.
-    pub(super) fn allows_zero_copy(self) -> bool {
-        self == Self::Ublk
-    }
-
     /// Whether a Secondary has a device too.
     pub fn has_standby(self) -> bool {
         self != Self::Loop && ublk::check_support().is_ok()

@@ -95,7 +95,7 @@ pub(super) fn serve(
     device: Device,
     service: ServiceMode,
 ) -> io::Result<Resizer> {
-    let queue = UblkQueue::open(device, &context.node(), context.kind.allows_zero_copy())?;
+    let queue = UblkQueue::open(device, &context.node())?;
     let resizer = queue.resizer();
     context.serve(device_number(context.minor), queue, service)?;
     device.start()?;

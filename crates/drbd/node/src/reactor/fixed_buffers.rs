@@ -6,9 +6,6 @@
 use block::{Buffer, PERMANENT_BUFFERS, PermanentMemory};
 use io_uring::Submitter;
 
-/// The slots from 0 that are left to zero-copy reads.
-pub(super) const ZERO_COPY_SLOTS: u16 = 512;
-
 /// Registering makes a whole buffer resident, which a smaller transfer does not justify.
 const TRANSFER_BYTES_MIN: usize = 64 << 10;
 
@@ -27,15 +24,17 @@ pub(super) struct FixedBuffers {
 impl FixedBuffers {
     pub fn new(ring: &Submitter<'_>) -> Self {
         // Without the table, registering a buffer fails.
-        let _ = ring.register_buffers_sparse((ZERO_COPY_SLOTS + PERMANENT_BUFFERS).into());
+        let _ = ring.register_buffers_sparse(PERMANENT_BUFFERS.into());
         Self { slots: [Slot::Empty; _] }
     }
 
     /// The slot through which `buffer` can be transferred, if there is one.
     pub fn slot_of(&mut self, ring: &Submitter<'_>, buffer: &Buffer) -> Option<u16> {
-        let PermanentMemory { number, start, len } =
-            buffer.permanent_memory().filter(|_| buffer.len() >= TRANSFER_BYTES_MIN)?;
-        let (state, slot) = (&mut self.slots[usize::from(number)], ZERO_COPY_SLOTS + number);
+        if buffer.len() < TRANSFER_BYTES_MIN {
+            return None;
+        }
+        let PermanentMemory { number: slot, start, len } = buffer.permanent_memory()?;
+        let state = &mut self.slots[usize::from(slot)];
         if *state == Slot::Empty {
             let memory = libc::iovec { iov_base: start.cast(), iov_len: len };
             // SAFETY: the memory is never freed, and the kernel accesses it only for transfers of a buffer's owner.

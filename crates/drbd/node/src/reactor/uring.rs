@@ -86,14 +86,13 @@ impl Uring {
     }
 
     /// Queues a command. Whatever it refers to must stay valid until `wait` returns the result under `index`.
-    pub fn queue(&mut self, index: usize, sqe: squeue::Entry) {
+    fn queue(&mut self, index: usize, sqe: squeue::Entry) {
         self.backlog.push_back(sqe.user_data(index as u64));
         self.unfinished += 1;
     }
 
     /// Whether the thread should wait elsewhere, because it is idle and a wait in the ring counts as I/O wait. Each move
-    /// costs a needless wake-up, so it does not happen between the requests of a stream. A kernel that lends a ublk request's pages is newer, which matters
-    /// because it releases them only while this thread waits in the ring.
+    /// costs a needless wake-up, so it does not happen between the requests of a stream.
     pub fn is_better_left(&self) -> bool {
         self.unfinished == 0 && self.active_at.is_some_and(|at| at.elapsed() >= LINGER)
     }

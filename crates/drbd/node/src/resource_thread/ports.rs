@@ -10,7 +10,6 @@ use drbd_engine::handlers::{Handler, HandlerCall, Subject};
 use drbd_engine::resync_after::ResyncActivity;
 use drbd_format::meta::{DiskSizes, LastKnown};
 use front::Fault;
-use units::SectorRange;
 
 use super::commands::{Outcome, apply_size};
 use super::{ConnectAttempt, RequestOrigin, SystemPorts, key};
@@ -37,28 +36,6 @@ impl Ports for SystemPorts {
         };
         let op = if area == Area::Data { files.last_sector.pad(op) } else { op };
         self.reactor.submit(token, Rc::clone(file), op);
-    }
-
-    fn read_into_request(
-        &mut self,
-        volume: u16,
-        token: DiskToken,
-        request: IoRequestId,
-        range: SectorRange,
-    ) -> bool {
-        let origin = self.requests.get(&request).filter(|_| !self.lent_pages.contains(request));
-        let Some(pages) = origin.and_then(|origin| self.frontends.get(&origin.frontend)?.pages(origin.id))
-        else {
-            return false;
-        };
-        let is_started = self
-            .disks
-            .get(&volume)
-            .is_some_and(|files| self.reactor.read_into(token, &files.data, range, pages));
-        if is_started {
-            self.lent_pages.lend(request, token);
-        }
-        is_started
     }
 
     fn disk_sizes(&mut self, volume: u16) -> Option<DiskSizes> {
@@ -122,9 +99,16 @@ impl Ports for SystemPorts {
     }
 
     fn complete(&mut self, _volume: u16, request: IoRequestId, outcome: Result<Option<Chunk>, RequestError>) {
-        if let Some(outcome) = self.lent_pages.admit(request, outcome) {
-            self.reply(request, outcome);
-        }
+        let Some(RequestOrigin { frontend, id, buffer_bytes }) = self.requests.remove(&request) else {
+            return;
+        };
+        let Some(served) = self.frontends.get_mut(&frontend) else { return };
+        let outcome = match outcome {
+            Ok(chunk) => Ok(chunk.map(Chunk::into_buffer)),
+            Err(RequestError::Io) => Err(Fault::Io),
+            Err(RequestError::NotPrimary) => Err(Fault::ReadOnly),
+        };
+        served.complete(id, buffer_bytes, outcome);
     }
 
     fn resized(&mut self, volume: u16, sectors: u64) {
@@ -182,26 +166,5 @@ impl Ports for SystemPorts {
             Level::Warning => tracing::warn!("{text}"),
             Level::Error => tracing::error!("{text}"),
         }
-    }
-}
-
-impl SystemPorts {
-    pub(super) fn take_back_pages(&mut self, from: DiskToken) {
-        if let Some((request, outcome)) = self.lent_pages.take_back(from) {
-            self.reply(request, outcome);
-        }
-    }
-
-    fn reply(&mut self, request: IoRequestId, outcome: Result<Option<Chunk>, RequestError>) {
-        let Some(RequestOrigin { frontend, id, buffer_bytes }) = self.requests.remove(&request) else {
-            return;
-        };
-        let Some(served) = self.frontends.get_mut(&frontend) else { return };
-        let outcome = match outcome {
-            Ok(chunk) => Ok(chunk.map(Chunk::into_buffer)),
-            Err(RequestError::Io) => Err(Fault::Io),
-            Err(RequestError::NotPrimary) => Err(Fault::ReadOnly),
-        };
-        served.complete(id, buffer_bytes, outcome);
     }
 }

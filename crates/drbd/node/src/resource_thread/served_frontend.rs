@@ -129,10 +129,6 @@ impl ServedFrontend {
         subject.measure(&observe::metric::MIRROR_REQUEST_MICROSECONDS, time.as_micros() as u64);
     }
 
-    pub fn pages(&self, id: RequestId) -> Option<ublk::Pages> {
-        self.front.pages(id)
-    }
-
     /// Sends the replies, and ends a pause if that is due.
     pub fn end_turn(&mut self, reactor: &mut Reactor, now: drbd_engine::Instant) {
         self.front.send_replies();

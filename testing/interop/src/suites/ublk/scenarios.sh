@@ -21,7 +21,6 @@ in_sync() { await '[ "$(drbdsetup dstate 0)" = UpToDate/UpToDate ]'; }
 worker() { pgrep -f '[d]rbd worker'; }
 read_block() { dd if=/dev/drbd0 of=/dev/null bs=4k count=1 iflag=direct status=none; }
 write_block() { dd if=/dev/urandom of=/dev/drbd0 bs=4k count=1 oflag=direct status=none; }
-reads() { awk '{ print $1 }' "/sys/block/$(kernel_name)/stat"; }
 writes() { awk '{ print $5 }' "/sys/block/$(kernel_name)/stat"; }
 
 verified_load() {
@@ -76,49 +75,6 @@ data() {
     cmp --ignore-initial=4096 --bytes=$((49 * 1048576 - 4096)) /dev/drbd0 /dev/zero
     fails cmp --silent --bytes=4096 /dev/drbd0 /dev/zero
     fails cmp --silent --ignore-initial=49M --bytes=512 /dev/drbd0 /dev/zero
-}
-
-# The MiB that the worker copies while the start of the device is read and compared.
-mib_copied() {
-    before=$(awk '/^wchar/ { print $2 }' "/proc/$(worker)/io")
-    dd if=/dev/drbd0 iflag=direct,count_bytes count=8M status=none "$@" | cmp - /tmp/data
-    awk "/^wchar/ { print int((\$2 - $before) / 1048576) }" "/proc/$(worker)/io"
-}
-
-zero_copy() {
-    head -c 8M /dev/urandom >/tmp/data
-    dd if=/tmp/data of=/dev/drbd0 bs=1M oflag=direct
-    [ "$(set -e; mib_copied bs=1M)" = 8 ]
-    rejoin_with ublk
-    [ "$(set -e; mib_copied bs=1M)" = 0 ]
-    [ "$(set -e; mib_copied bs=32k)" = 8 ]
-    drbdsetup disk-options 0 --disk-timeout=600
-    [ "$(set -e; mib_copied bs=1M)" = 8 ]
-    drbdsetup disk-options 0 --disk-timeout=0
-
-    # The disk refuses these addresses.
-    verified_load --bs=128k --iodepth=4 --size=4m --iomem_align=8
-    [ "$(drbdsetup dstate 0)" = UpToDate/UpToDate ]
-
-    verified_load --bs=128k --iodepth=16 --size=8m
-    verified_load --bs=128k --iodepth=16 --size=8m --verify_only --loops=20 &
-    await "[ \$(reads) -gt $(($(reads) + 50)) ]"
-    drbdadm detach --force r0
-    wait $!
-    await 'drbdadm attach r0'
-    in_sync
-    rejoin_with ''
-}
-
-# Each read is followed by an idle daemon, which must still release its pages.
-zero_copy_reads_end() {
-    rejoin_with ublk
-    for _ in $(seq 20); do
-        rm -f /tmp/read
-        (dd if=/dev/drbd0 of=/dev/null bs=1M iflag=direct status=none && touch /tmp/read) &
-        await '[ -e /tmp/read ]'
-    done
-    rejoin_with ''
 }
 
 # A forced detach sends a read that waits for the disk to the peer.
