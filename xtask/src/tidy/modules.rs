@@ -11,14 +11,14 @@ const ORDERS: &[Order<'_>] = &[(
     &[
         // Values and formats.
         "errno", "keys", "shard_names", "brick_set", "quorum", "state", "hash", "layout", "lock_ranges",
-        "bursts", "graph", "dht_options", "claims", "detach",
+        "graph", "dht_options", "claims", "detach",
         // Connections, and what the environment provides.
         "reply", "payload", "session", "transport", "spawner", "buffer_store", "connection_snapshot",
         // What replication and dispersal share.
         "inode", "delegations", "lock_request", "healer_client", "heal_progress", "heal_queue", "name_decision",
         // The layers.
         "replicate", "disperse", "subvolume", "volume", "shard", "quick_read", "holds",
-        "admission", "write_behind", "deferral", "gate", "tree_removals", "file_system",
+        "admission", "write_behind", "gate", "tree_removals", "file_system",
     ],
 )];
 

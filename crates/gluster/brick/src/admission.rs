@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use gluster_format::deferral;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::Request;
 use gluster_format::open_flags::{O_APPEND, O_RDWR, O_TRUNC, O_WRONLY};
@@ -89,7 +88,7 @@ impl Admission {
             Request::ZeroFill(r) if !self.has_blocks(call, r.fd, r.offset, r.size) => &r.xdata,
             _ => return false,
         };
-        !xdata.contains(INTERNAL_FOP) && !xdata.contains(deferral::KEY)
+        !xdata.contains(INTERNAL_FOP)
     }
 
     /// Whether the open file has no holes and already covers the range.

@@ -278,9 +278,7 @@ impl Brick {
             )
         })?;
         let ends = |allows: fn(&Policy) -> bool| allows(&self.policy.get()) && !allows(&policy);
-        let recalls = !policy.allows_leases()
-            || ends(Policy::allows_deferral)
-            || ends(Policy::allows_requested_delegations);
+        let recalls = !policy.allows_leases() || ends(Policy::allows_requested_delegations);
         // Signatures count only while versions rise.
         let has_bitrot = policy.bitrot.is_some();
         if has_bitrot {

@@ -113,7 +113,7 @@ impl CompoundCalls {
                 self.leases.recall_tree(client.id, lease.gfid);
                 return Ok(());
             }
-            return self.leases.claim_or_end_delegation(client.id, lease).map_err(CompoundError::Deferred);
+            return self.leases.end_delegation(client.id, lease).map_err(CompoundError::Deferred);
         }
         if self.leases.is_revoked_lock(client.id, &request) {
             return Err(CompoundError::Revoked);

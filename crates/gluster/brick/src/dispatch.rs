@@ -12,8 +12,8 @@ use crate::foreign_writes::ForeignWrites;
 use crate::journal::Journal;
 use crate::leases::Leases;
 use crate::ops::{
-    CloseOps, CounterOps, CreateOps, DataOps, DeferredOps, DirectoryOps, EntryOps, LockOps, LookupOps,
-    SetAttrOps, XattrOps,
+    CloseOps, CounterOps, CreateOps, DataOps, DirectoryOps, EntryOps, LockOps, LookupOps, SetAttrOps,
+    XattrOps,
 };
 use crate::outcome::encode_reply;
 use crate::quota::Limits;
@@ -26,7 +26,6 @@ use crate::upcall::ClientCaches;
 pub struct Handlers {
     pub lookups: LookupOps,
     pub create: Arc<CreateOps>,
-    pub deferred: DeferredOps,
     pub entries: EntryOps,
     pub directories: Arc<DirectoryOps>,
     pub data: DataOps,
@@ -51,8 +50,8 @@ impl Handlers {
     }
 
     fn handle(&self, call: &Call<'_>, xid: u32, request: &Request<'_>, payload: &[u8]) -> Response {
-        if let Some(response) = self.deferred.serve_deferred(call, request) {
-            return response;
+        if is_deferred_entry(request) {
+            return error_response(request, Errno::NOTCONN);
         }
         match request {
             Request::Lookup(r) => {
@@ -160,4 +159,17 @@ impl Handlers {
             | Request::Put(_) => error_response(request, Errno::OPNOTSUPP),
         }
     }
+}
+
+/// A deferred CREATE carries its file's contents, which an ordinary one would drop. The mount takes the refusal for a lost
+/// delegation, and blames this brick.
+fn is_deferred_entry(request: &Request<'_>) -> bool {
+    let xdata = match request {
+        Request::Create(it) => &it.xdata,
+        Request::MkDir(it) => &it.xdata,
+        Request::Unlink(it) => &it.xdata,
+        Request::RmDir(it) => &it.xdata,
+        _ => return false,
+    };
+    xdata.contains(write_delegation::DEFERRED_ENTRY_KEY)
 }

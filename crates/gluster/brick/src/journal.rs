@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use gluster_format::fop::{Effect, Request};
 use gluster_format::journal::Record;
 use gluster_format::open_flags::O_TRUNC;
+use gluster_format::quota;
 use gluster_format::shard::FILE_SIZE;
-use gluster_format::{deferral, quota};
 use parking_lot::Mutex;
 use rustix::io::Result;
 
@@ -76,10 +76,6 @@ fn inode_record(store: &Store, request: &Request<'_>) -> Option<Record> {
         Request::Truncate(r) => range(r.gfid, r.offset, u64::MAX),
         Request::FTruncate(r) => range(r.gfid, r.offset, u64::MAX),
         Request::Open(r) if r.flags.intersects(O_TRUNC) => range(r.gfid, 0, u64::MAX),
-        // The file comes with its contents.
-        Request::Create(r) if r.xdata.contains(deferral::KEY) => {
-            range(crate::request::gfid_request(&r.xdata)?, 0, u64::MAX)
-        }
         // The name may have existed, with another gfid than the requested one.
         Request::Create(r) if r.flags.intersects(O_TRUNC) => {
             range(store.resolve(&r.parent, &r.name).ok()??, 0, u64::MAX)

@@ -139,11 +139,6 @@ impl Policy {
             && !self.is_thin_arbiter
     }
 
-    /// Whether a mount can predict the result of an entry operation.
-    pub(crate) fn allows_deferral(&self) -> bool {
-        self.allows_requested_delegations() && !self.quota.is_enforced
-    }
-
     /// Whether a mount can predict the result of a change of a file, as long as no limit is near.
     pub(crate) fn allows_requested_delegations(&self) -> bool {
         self.allows_leases()

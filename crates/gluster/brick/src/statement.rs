@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Effect, FXattrOp, Footprint, Listing, OpenDir, ReadDir, Request, XattrOp};
 use gluster_format::lease::{Binding, Facts, Grant, NO_FACTS_KEY, Page, Statement, Survey, is_in_facts};
-use gluster_format::{Gfid, bitrot, brick, deferral};
+use gluster_format::{Gfid, bitrot, brick};
 use rustix::fs::FileType;
 use rustix::io::{Errno, Result};
 
@@ -73,7 +73,6 @@ impl Statements {
             Request::XattrOp(XattrOp { xdata, .. }) | Request::FXattrOp(FXattrOp { xdata, .. }) => {
                 xdata.contains(NO_FACTS_KEY)
             }
-            Request::Unlink(it) => it.xdata.contains(deferral::KEY),
             _ => false,
         };
         statement.grants.0.iter_mut().filter(|_| !is_needless).for_each(|grant| self.add_facts(grant));

@@ -1,13 +1,10 @@
-//! Decides which inodes' changes may be buffered. The gate sets this, and write-behind and deferral obey it.
+//! Decides which files' writes may be buffered. The gate sets this, and write-behind obeys it.
 //!
 //! *Invariant:* a buffer asks while it holds its own lock. A change is therefore either refused, or visible to the
 //! drain that follows an exclusion.
 
 use gluster_format::Gfid;
 use parking_lot::Mutex;
-
-/// Stands for every inode in a deferred operation. It does not cover write-behind.
-pub(crate) const ALL: Gfid = [0; 16];
 
 #[derive(Default)]
 pub(crate) struct Admission(Mutex<State>);
@@ -19,7 +16,7 @@ struct State {
     excluded: Vec<Gfid>,
 }
 
-/// Keeps changes of an inode and its entries from being buffered until it is dropped.
+/// Keeps writes to a file from being buffered until it is dropped.
 pub(crate) struct Exclusion<'a>(&'a Admission, Gfid);
 
 impl Drop for Exclusion<'_> {
@@ -42,10 +39,5 @@ impl Admission {
     pub fn may_write_behind(&self, file: &Gfid) -> bool {
         let state = self.0.lock();
         !state.is_stopped && !state.excluded.contains(file)
-    }
-
-    pub fn may_defer(&self, gfid: &Gfid) -> bool {
-        let state = self.0.lock();
-        !state.is_stopped && !state.excluded.iter().any(|other| other == gfid || *other == ALL)
     }
 }

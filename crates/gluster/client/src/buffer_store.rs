@@ -11,8 +11,6 @@ use crate::{Errno, Spawner};
 pub struct Resources {
     pub spawner: Spawner,
     pub buffers: Arc<dyn BufferStore>,
-    /// The number of changes of names or attributes in a row after which a thread's further ones are deferred, if any are.
-    pub defers_after: Option<u32>,
 }
 
 /// A bounded supply of buffers. The mount keeps them in shared memory.

@@ -55,10 +55,6 @@ impl Delegations {
         self.for_each_session(|session, now| session.want_write_delegation(now, gfid));
     }
 
-    pub fn may_request_delegation(&self, gfid: &Gfid) -> bool {
-        self.all_sessions(|session, _| session.may_request_delegation(gfid))
-    }
-
     /// Whether the bricks are likely to grant the delegation.
     pub fn is_uncontended(&self, gfid: &Gfid) -> bool {
         self.all_sessions(|session, _| session.is_uncontended(gfid))
@@ -73,28 +69,13 @@ impl Delegations {
         join_all(self.numbers.iter().map(call)).await.into_iter().try_for_each(|reply| reply.map(drop))
     }
 
-    pub fn claim(&self, gfid: Gfid) {
-        self.for_each_session(|session, now| session.claim(now, gfid));
-    }
-
     pub fn has_write_delegation(&self, gfid: &Gfid) -> bool {
         self.all_sessions(|session, now| session.may_buffer(now, gfid))
-    }
-
-    /// Like [`Self::pin`], right after [`Self::has_write_delegation`].
-    pub fn pin_granted(&self, gfid: Gfid) {
-        self.for_each_session(|session, now| session.pin_granted(now, &gfid));
-        self.confine(gfid);
     }
 
     /// The inodes that are pinned, if the brick with the transport number `brick` belongs to this subvolume.
     pub fn pinned_on(&self, brick: usize) -> Vec<Gfid> {
         self.pinned.lock().iter().copied().filter(|_| self.numbers.contains(&brick)).collect()
-    }
-
-    /// Whether no brick has been disconnected since the inode was pinned.
-    pub fn is_undisturbed(&self, gfid: &Gfid) -> bool {
-        self.all_sessions(|session, _| session.is_undisturbed(gfid))
     }
 
     pub fn end_write_delegation(&self, gfid: Gfid) {

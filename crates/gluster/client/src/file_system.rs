@@ -16,7 +16,6 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use parking_lot::Mutex;
 
-use crate::admission::ALL;
 use crate::gate::Gate;
 use crate::holds::Holds;
 use crate::quick_read::QuickRead;
@@ -84,7 +83,6 @@ impl FileSystem {
 
     fn note_seen(&self, attributes: &Iatt) {
         self.quick_read.iter().for_each(|it| it.note_seen(attributes));
-        self.gate.note_seen(attributes);
     }
 
     async fn settle(&self, handle: &Handle) {
@@ -101,9 +99,8 @@ impl FileSystem {
         self.volume.is_distributed()
     }
 
-    /// The number of calls to bricks so far, including those for the deferred operations that have been acknowledged.
-    pub async fn brick_calls(&self) -> u64 {
-        self.gate.drain_deferred(ALL).await;
+    /// The number of calls to bricks so far.
+    pub fn brick_calls(&self) -> u64 {
         self.volume.transport().calls()
     }
 
@@ -114,30 +111,25 @@ impl FileSystem {
 
     /// Finds an inode by gfid. Fails with ESTALE if it does not exist.
     pub async fn resolve(&self, gfid: Gfid) -> Result<Arc<Inode>> {
-        self.gate.drain_deferred(gfid).await;
         self.volume.resolver().resolve(gfid).await
     }
 
     /// Like [`Self::resolve`], by a part of the gfid, and only for an inode that has a name below `top` on Lockstep's bricks.
     pub async fn resolve_short_id(&self, id: u64, top: Gfid) -> Result<Arc<Inode>> {
-        self.gate.drain_deferred(ALL).await;
         let inode = self.volume.resolver().resolve_short_id(id).await?;
         self.volume.resolver().confirm_below(inode.gfid, top).await.map(|()| inode)
     }
 
     pub async fn parent(&self, directory: Gfid) -> Result<Arc<Inode>> {
-        self.gate.drain_deferred(ALL).await;
         self.volume.resolver().parent(directory).await
     }
 
     /// The volume's capacity and free space, or those of the quota on the directory `inode`.
     pub async fn statfs(&self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs> {
-        self.gate.drain_deferred(ALL).await;
         self.volume.space().statfs(caller, inode).await
     }
 
     pub async fn read_link(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>> {
-        self.gate.drain_deferred(inode.gfid).await;
         self.volume.reader().read_link(caller, inode).await
     }
 
@@ -153,17 +145,6 @@ impl FileSystem {
         self.volume.metadata().store_times(inode, found).await
     }
 
-    /// Buffers a change of attributes if possible, and returns an estimate of the result, which must not be cached.
-    /// Returns `None` if [`Self::set_attributes`] has to make the change.
-    pub fn buffer_attributes(
-        &self,
-        caller: &Caller<'_>,
-        inode: &Arc<Inode>,
-        changes: &SetAttributes,
-    ) -> Option<Iatt> {
-        self.gate.buffer_attributes(caller, inode, changes)
-    }
-
     pub async fn open(&self, caller: &Caller<'_>, file: Arc<Inode>, flags: OpenFlags) -> Result<Arc<Handle>> {
         let _exclusion = self.gate.exclude(file.gfid).await;
         match &self.sharding {
@@ -173,9 +154,7 @@ impl FileSystem {
     }
 
     pub async fn attributes(&self, caller: &Caller<'_>, inode: &Arc<Inode>) -> Result<Iatt> {
-        if let Some(known) = self.gate.attributes(inode.gfid).await {
-            return Ok(known);
-        }
+        self.gate.drain(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.attributes()).await,
             None => self.volume.metadata().attributes(caller, inode).await,
@@ -201,9 +180,6 @@ impl FileSystem {
         inode: &Arc<Inode>,
         changes: &SetAttributes,
     ) -> Result<Iatt> {
-        if let Some(changed) = self.gate.deferral().set_attributes(caller, inode, changes).await {
-            return Ok(changed);
-        }
         let _exclusion = self.gate.exclude(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.set_attributes(caller, changes)).await,
@@ -262,12 +238,11 @@ impl FileSystem {
         inode: &Inode,
         name: &[u8],
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        self.gate.drain_deferred(inode.gfid).await;
-        // A buffered change may alter an ACL or remove capabilities, but adds no xattr. The kernel asks for the
+        // A buffered write may remove capabilities, but adds no xattr. The kernel asks for the
         // capabilities before writes, and must not wait if there are none.
         if self.gate.is_buffered(&inode.gfid) {
             Box::pin(self.volume.metadata().xattrs(caller, inode, name)).await?;
-            self.gate.drain_writes(inode.gfid).await;
+            self.gate.drain(inode.gfid).await;
         }
         self.volume.metadata().xattrs(caller, inode, name).await
     }
@@ -281,11 +256,7 @@ impl FileSystem {
         value: Option<&[u8]>,
         flags: u32,
     ) -> Result<()> {
-        let _exclusion = self.gate.exclude(if name == REMOVE_TREE { ALL } else { inode.gfid }).await;
-        if inode.is_directory() {
-            // Bricks do not delegate a directory that has an ACL.
-            self.volume.delegations().end(inode.gfid);
-        }
+        let _exclusion = self.gate.exclude(inode.gfid).await;
         if self.sharding.is_some() && name.starts_with(SHARD_XATTR_PREFIX.as_bytes()) {
             return Err(Errno::PERM);
         }
@@ -317,7 +288,6 @@ impl FileSystem {
         if number == 0 {
             self.note_listing(caller, listing.directory());
         }
-        self.gate.drain_deferred(listing.directory()).await;
         let note = |number: u64, entry: &DirEntry| {
             if entry.is_leased {
                 self.note_seen(&entry.attributes);

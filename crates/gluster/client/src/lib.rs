@@ -38,10 +38,8 @@ macro_rules! jobs {
 mod admission;
 mod brick_set;
 mod buffer_store;
-mod bursts;
 mod claims;
 mod connection_snapshot;
-mod deferral;
 mod delegations;
 mod detach;
 mod dht_options;
@@ -82,7 +80,6 @@ use errno::Result;
 pub use buffer_store::{Buffer, BufferStore, Resources};
 pub use errno::Errno;
 pub use file_system::{FileSystem, REMOVE_TREE};
-pub use gate::inodes_to_reclaim;
 pub use graph::{Graph, Unsupported};
 pub use heal_progress::CrawlStats;
 pub use holds::{HOLD_PERIOD, HeldInode};
@@ -101,3 +98,4 @@ pub use volume::{
     Health, HolderRecord, Quota, QuotaCrawl, ReadBytes, Rebalancer, SetAttributes, SplitBrainAdmin, Standing,
     Volume, WriteDelegations,
 };
+pub use write_behind::file_to_reclaim;

@@ -39,7 +39,7 @@ use write_delegations::WriteDelegations;
 
 pub use activity::LogicalTime;
 pub use cache::CachedDirEntry;
-pub(crate) use names::{NAME_BYTES_MAX, is_plain_name};
+pub(crate) use names::NAME_BYTES_MAX;
 pub(crate) use write_delegations::{PinnedFile, delegation_request};
 
 /// The limit on requests that the client has answered locally under a lease and holds back for its next call
@@ -347,11 +347,6 @@ impl Session {
         (after, count): (&[u8], usize),
     ) -> Option<Vec<CachedDirEntry>> {
         (now < self.valid_until).then(|| self.cache.listing(caller, directory, after, count))?
-    }
-
-    /// Resolves a name in a directory whose write delegation this client has.
-    pub(crate) fn cached_name(&self, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
-        self.cache.steady_name(directory, name)
     }
 
     /// All names of a directory, if they are known.

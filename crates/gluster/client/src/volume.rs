@@ -3,7 +3,6 @@
 
 mod attributes;
 mod commit_hash;
-mod deferred;
 mod directories;
 mod directory_renames;
 mod directory_xattrs;
@@ -70,7 +69,6 @@ use namespace_locks::NamespaceLocks;
 use rename::HashedEntry;
 
 pub use attributes::SetAttributes;
-pub(crate) use deferred::Effect;
 pub(crate) use entry_ops::GFID_REQUEST_KEY;
 pub(crate) use entry_ops::create_or_open;
 pub use exclusion::{Exclusion, HolderRecord, Standing};
@@ -370,8 +368,6 @@ jobs! {
     pub quota: Quota { subvolumes: &'a [Subvolume] },
     /// Runs and inspects the self-heal of all subvolumes.
     pub healer: Healer { subvolumes: &'a [Subvolume] },
-    /// Sends deferred operations to the bricks.
-    pub(crate) deferred: DeferredOps { subvolumes: &'a [Subvolume] },
     /// Completes what a dead process had begun.
     pub(crate) takeover: Takeover { subvolumes: &'a [Subvolume] },
     /// Carries inodes and open files over from the previous graph.

@@ -1,4 +1,4 @@
-//! Write-behind: acknowledges writes and changes of attributes from memory, while all bricks of the file have granted
+//! Write-behind: acknowledges writes from memory, while all bricks of the file have granted
 //! a write delegation (docs/dev/gluster-write-behind.md).
 //!
 //! Invariants:
@@ -10,7 +10,6 @@ mod change;
 mod layers;
 mod queue;
 mod replay;
-mod walks;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,19 +27,16 @@ use parking_lot::Mutex;
 use crate::admission::Admission;
 use crate::delegations::Delegations;
 use crate::inode::SPECIAL_MODE_BITS;
-use crate::{BufferStore, Errno, Handle, Inode, Resources, Result, SetAttributes, Spawner};
-use change::{Change, Operation, Origin};
+use crate::{BufferStore, Errno, Handle, Inode, Resources, Result, Spawner};
+use change::{Change, Origin, Write};
 use queue::Queue;
-use walks::Walks;
 
+pub use change::file_to_reclaim;
 pub(crate) use layers::Layers;
 pub(crate) use replay::replay;
 
-/// How long a deferring mount's change waits for others to be merged with. A recall waits about twice as long for the kernel anyway.
-const DELAY: Duration = Duration::from_millis(10);
-
-/// The same for any mount's writer that is faster than the bricks. Its writes would otherwise take a round trip for every
-/// two or three, and the processor time of those calls would slow it down.
+/// How long a write waits for others to be merged with, if its writer is faster than the bricks. The writes would otherwise
+/// take a round trip for every two or three, and the processor time of those calls would slow it down.
 const STREAM_DELAY: Duration = Duration::from_millis(1);
 
 /// The pause after a brick has refused a delegation because of the volume's options.
@@ -52,11 +48,7 @@ pub(crate) struct WriteBehind {
     store: Arc<dyn BufferStore>,
     spawner: Spawner,
     is_enabled: bool,
-    /// Changes of attributes are buffered too, and all changes linger. Otherwise a write is sent at once unless
-    /// earlier ones are unanswered, like with upstream's `trickling-writes`, because the mount never learns of a syncfs(2).
-    defers: bool,
     queues: Mutex<BTreeMap<Gfid, Queue>>,
-    walks: Mutex<Walks>,
     /// Until this time no delegation is requested with a call of its own.
     refused_until: Mutex<Duration>,
 }
@@ -68,9 +60,8 @@ impl WriteBehind {
         is_enabled: bool,
         resources: &Resources,
     ) -> Arc<Self> {
-        let Resources { spawner, buffers: store, defers_after } = resources.clone();
+        let Resources { spawner, buffers: store } = resources.clone();
         Arc::new(Self {
-            defers: defers_after.is_some() && layers.stores_whole_files(),
             layers,
             admission,
             store,
@@ -78,7 +69,6 @@ impl WriteBehind {
             is_enabled,
             queues: Mutex::default(),
             refused_until: Mutex::default(),
-            walks: Walks::new(defers_after).into(),
         })
     }
 
@@ -107,7 +97,7 @@ impl WriteBehind {
 
     /// Gives up the delegation of a flushed file that is being closed.
     pub fn end_writing(&self, handle: &Handle) {
-        handle.writer.set_pid(None);
+        handle.writer.set_writing(false);
         self.layers.delegations(&handle.inode).end_write_delegation(handle.inode.gfid);
     }
 
@@ -129,14 +119,19 @@ impl WriteBehind {
         if !self.is_enabled || handle.flags.intersects(O_DSYNC | O_DIRECT) || handle.failure().is_some() {
             return Ok(None);
         }
-        handle.writer.set_pid(Some(caller.pid));
+        handle.writer.set_writing(true);
         // A brick ignores the offset on a descriptor with `O_APPEND`, and the write could not be repeated.
         let appends = handle.flags.intersects(O_APPEND);
-        let origin = Origin { handle: (!appends).then(|| Arc::clone(handle)), ..self.origin(caller) };
+        let (s, nsec) = self.layers.volume().transport().now();
+        let origin = Origin {
+            time: caller.time.or(Some(CallTime { s, nsec, changes: 0 })),
+            handle: (!appends).then(|| Arc::clone(handle)),
+            is_overwrite: false,
+        };
         let write = |file: &Iatt| {
             let offset = if appends { file.size } else { offset };
             let range = offset..offset.saturating_add(bytes.len() as u64);
-            self.layers.is_covered(inode, file.size, &range).then_some(Operation::Write { offset, bytes })
+            self.layers.is_covered(inode, file.size, &range).then_some(Write { offset, bytes })
         };
         let expected = self.push(inode, origin, write);
         if expected.is_none() {
@@ -163,40 +158,12 @@ impl WriteBehind {
         }
     }
 
-    /// Buffers a change of attributes by the process that is writing the file, which close(2) can tell of a failure,
-    /// or by one that walks a tree.
-    pub fn set_attributes(
-        self: &Arc<Self>,
-        caller: &Caller<'_>,
-        inode: &Arc<Inode>,
-        changes: &SetAttributes,
-    ) -> Option<Iatt> {
-        let is_writer = inode.handles().iter().any(|handle| handle.writer.pid() == Some(caller.pid));
-        if !self.defers
-            || inode.is_directory()
-            || changes.mode.is_some_and(|mode| mode & SPECIAL_MODE_BITS != 0)
-            || !(is_writer || self.follow_walk(caller.pid, &inode.gfid))
-            || self.with_queue(&inode.gfid, |queue| queue.is_full()) == Some(true)
-        {
-            return None;
-        }
-
-        self.push(inode, self.origin(caller), |file| {
-            changes.is_permitted(caller, file).then_some(Operation::SetAttributes(changes))
-        })
-    }
-
-    fn origin(&self, caller: &Caller<'_>) -> Origin {
-        let (s, nsec) = self.layers.volume().transport().now();
-        Origin { time: caller.time.or(Some(CallTime { s, nsec, changes: 0 })), ..Origin::default() }
-    }
-
-    /// Buffers the operation that `decide` derives from the file's attributes.
+    /// Buffers the write that `decide` derives from the file's attributes.
     fn push<'a>(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
         origin: Origin,
-        decide: impl FnOnce(&Iatt) -> Option<Operation<'a>>,
+        decide: impl FnOnce(&Iatt) -> Option<Write<'a>>,
     ) -> Option<Iatt> {
         let (gfid, delegations) = (inode.gfid, self.layers.delegations(inode));
         let queues = &mut self.queues.lock();
@@ -228,7 +195,8 @@ impl WriteBehind {
         let gfid = &inode.gfid;
         // The number of changes that have waited for the whole delay.
         let mut overdue: usize = 0;
-        let mut delay = self.defers.then_some(DELAY);
+        // The first write is sent at once, as with upstream's `trickling-writes`, because the mount never learns of a syncfs(2).
+        let mut delay = None;
         loop {
             let due = self.with_queue(gfid, Queue::until_due).flatten();
             if let Some((due, delay)) = due.zip(delay).filter(|_| overdue == 0)
@@ -251,12 +219,12 @@ impl WriteBehind {
             if queue.is_empty() {
                 queues.remove(gfid);
                 delegations.unpin(gfid);
-                if inode.handles().iter().all(|handle| handle.writer.pid().is_none()) {
+                if inode.handles().iter().all(|handle| !handle.writer.is_writing()) {
                     delegations.end_write_delegation(*gfid);
                 }
                 return;
             }
-            delay.get_or_insert(STREAM_DELAY);
+            delay = Some(STREAM_DELAY);
         }
     }
 

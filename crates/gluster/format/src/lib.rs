@@ -9,7 +9,6 @@
 pub mod bitrot;
 pub mod brick;
 pub mod crawl;
-pub mod deferral;
 pub mod dict;
 pub mod fop;
 pub mod handshake;

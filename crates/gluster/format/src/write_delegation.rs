@@ -7,10 +7,12 @@ use crate::Gfid;
 use crate::dict::{Dict, Value};
 use crate::xdr::structures;
 
-/// The xdata key with which a WRITE requests the write delegation of a file, or a LEASE that of any inode, and the
-/// reply grants it. A deferred LEASE with this key claims the delegation of a gfid that the client is about to create.
-/// One without it gives a delegation up, and keeps the lease.
+/// The xdata key with which a WRITE or a LEASE requests the write delegation of a file, and the reply grants it. A
+/// deferred LEASE without it gives a delegation up, and keeps the lease.
 pub const KEY: &str = "lockstep.write-delegation";
+
+/// The xdata key of a change of names that a mount of release 0.3.0 has deferred. Bricks refuse such a request.
+pub const DEFERRED_ENTRY_KEY: &str = "lockstep.deferred";
 
 /// The key in SETVOLUME that lists the write delegations which a reconnecting mount needs, and in the reply those that it
 /// has got back. The brick ends the mount's others.
@@ -45,25 +47,19 @@ pub fn reclaim_pair(files: &[Gfid]) -> Option<(&'static str, Value<'static>)> {
 }
 
 structures! {
-    /// The start of a buffered change in a mount's shared memory, which a later release must be able to read.
+    /// The start of a buffered write in a mount's shared memory, which a later release must be able to read. The data
+    /// follows.
     BufferHeader {
         gfid: Gfid,
-        /// Orders the changes of one file.
+        /// Orders the writes of one file.
         sequence: u64,
-        /// Present for a write, whose data follows the header.
-        offset: Option<u64>,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        atime: Option<Timestamp>,
-        mtime: Option<Timestamp>,
+        /// [`BufferHeader::WRITE`], except in what a mount of release 0.3.0 has deferred.
+        kind: u32,
+        offset: u64,
+        reserved: [u8; 20],
     }
-    /// A time since the Unix epoch.
-    Timestamp { s: i64, nsec: u32, }
 }
 
-impl From<Timestamp> for (i64, u32) {
-    fn from(time: Timestamp) -> Self {
-        (time.s, time.nsec)
-    }
+impl BufferHeader {
+    pub const WRITE: u32 = 1;
 }

@@ -97,7 +97,7 @@ macro_rules! numbers {
 numbers!(i32, u32, i64, u64, f64);
 
 /// The encoding of `opaque[16]`, used for gfids and lease IDs.
-impl<'a> Xdr<'a> for [u8; 16] {
+impl<'a, const N: usize> Xdr<'a> for [u8; N] {
     fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
         from.array()
     }

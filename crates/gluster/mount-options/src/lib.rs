@@ -33,10 +33,6 @@ pub enum Setting {
     CopyThreads(u8),
     /// `defer-connect`: mount even if the volume's root cannot be reached.
     DeferConnect,
-    /// `defer-entries`: acknowledge changes of names and attributes before the bricks have them.
-    DeferEntries,
-    /// `defer-entries-after=`: how many changes of names in a row wait for the bricks.
-    DeferEntriesAfter(u32),
     /// `direct-io-mode=`: whether to bypass the page cache.
     DirectIo(bool),
     /// `entry-timeout=`: how long names are cached without a lease.

@@ -12,6 +12,7 @@ use crate::{Family, Setting, TranslatorOption, servers};
 const LOG_LEVELS: [&str; 9] =
     ["trace", "debug", "info", "warn", "warning", "error", "critical", "none", "off"];
 
+const NAMES: &str = "a change of names or attributes always waits for the bricks";
 const THREADS: &str = "one event loop serves all requests";
 const CACHES: &str = "the kernel's caches are dropped whenever they may be out of date";
 const DIAGNOSTICS: &str = "it only adds to the original's state dumps";
@@ -148,18 +149,6 @@ pub static TABLE: Table<Setting> = Table::new(&[
          than the processors, at most 4)",
         |value| own(Setting::CopyThreads(value.parse().map_err(|_| "a number from 0 to 255")?)),
     ),
-    Row::implemented(
-        "defer-entries",
-        "Let a run of changes of names or attributes return before the bricks have them. They are lost if the client \
-         loses power, even after syncfs(2). After an outage beyond network.ping-timeout, two clients may both have \
-         succeeded in creating one name",
-        |_| own(Setting::DeferEntries),
-    ),
-    Row::implemented(
-        "defer-entries-after=NUMBER",
-        "Like defer-entries, with its risks, and sets how many changes in a row still wait for the bricks (default 16)",
-        |value| own(Setting::DeferEntriesAfter(value.parse().map_err(|_| "a number of changes")?)),
-    ),
     // Release 0.1.0 accepted any value.
     Row::implemented(
         "use-readdirp=yes|no",
@@ -215,6 +204,8 @@ pub static TABLE: Table<Setting> = Table::new(&[
     Row::no_effect("attr-times-granularity=NS", "it only applies to the kernel's write-back cache"),
     Row::no_effect("auto-invalidation=yes|no", CACHES),
     Row::no_effect("auto_unmount", "a daemon that dies is restarted under the mount"),
+    Row::no_effect("defer-entries", NAMES),
+    Row::no_effect("defer-entries-after=NUMBER", NAMES),
     Row::no_effect("event-history=yes|no", DIAGNOSTICS),
     Row::no_effect("fetch-attempts=NUMBER", "each server is asked once; the original ignores it too"),
     Row::no_effect("fopen-keep-cache[=yes|no]", CACHES),

@@ -58,7 +58,7 @@ impl Graph {
         prepare(&connections);
         connections.set_timestamp_mode(volfile.times());
         let (volume, _) = volfile.build(&connections)?;
-        let resources = Resources { spawner, buffers: Arc::new(NoBuffers), defers_after: None };
+        let resources = Resources { spawner, buffers: Arc::new(NoBuffers) };
         let file_system = FileSystem::new(volfile.graph(), Arc::clone(&volume), &resources);
         Ok(Self { connections, volume, file_system, executor })
     }

@@ -377,9 +377,7 @@ impl Handler {
                 inode.note_attributes(&found);
                 Ok(self.attributes(&found))
             }
-            Operation::Setattr(args) => {
-                Box::pin(self.set_attributes(caller, volume, &inode, args, pending)).await
-            }
+            Operation::Setattr(args) => Box::pin(self.set_attributes(caller, volume, &inode, args)).await,
             Operation::Readlink => {
                 Ok(Answer::Bytes(volume.read_link(caller, &inode).await.map_err(to_fuse_errno)?))
             }

@@ -59,10 +59,13 @@ impl HandoverStore {
         Ok(table)
     }
 
+    pub fn inherited_memory(&mut self, name: &str) -> Option<OwnedFd> {
+        self.inherited.iter_mut().find(|kept| kept.name == name)?.fds.pop()
+    }
+
     /// The memfd of this name, or a new and empty one if the previous worker had none.
     pub fn memory(&mut self, name: &str) -> io::Result<OwnedFd> {
-        if let Some(fd) = self.inherited.iter_mut().find(|kept| kept.name == name).and_then(|it| it.fds.pop())
-        {
+        if let Some(fd) = self.inherited_memory(name) {
             return Ok(fd);
         }
         let fd = memfd_create(name, MemfdFlags::CLOEXEC)?;

@@ -13,9 +13,6 @@ use crate::handler::Options;
 use crate::management::PORT;
 use crate::volfile::Overrides;
 
-/// The default of `defer-entries-after`.
-const BURST_LENGTH: u32 = 16;
-
 /// The command line of `mount.glusterfs`.
 pub fn command_line() -> clap::Command {
     let source = "SERVER[,SERVER...]:/VOLUME[/SUBDIRECTORY], or the absolute path of a volfile";
@@ -64,8 +61,6 @@ pub struct MountRequest {
     pub overrides: Overrides,
     /// `cache-size`: the memory limit for leased names and attributes. 0 disables leases.
     pub cache_bytes: usize,
-    /// `defer-entries` or `defer-entries-after`.
-    pub burst_length: Option<u32>,
     /// `copy-threads`.
     pub copy_threads: usize,
     /// `background-qlen`: the most background requests that the kernel keeps outstanding.
@@ -144,7 +139,6 @@ impl MountRequest {
             allows_id_mapping: false,
             is_dry,
             cache_bytes: supervisor::mount::memory_budget(80 << 20, 16) as usize,
-            burst_length: None,
             copy_threads: std::thread::available_parallelism().map_or(0, |cores| (cores.get() - 1).min(4)),
             background_requests: 64,
             congestion_threshold: None,
@@ -183,12 +177,6 @@ impl MountRequest {
         }
     }
 
-    /// The number of changes of names in a row that wait for the bricks. `None` if all do, as `dirsync` and `sync`
-    /// demand.
-    pub fn defers_after(&self) -> Option<u32> {
-        self.burst_length.filter(|_| !self.flags.intersects(MountFlags::DIRSYNC | MountFlags::SYNCHRONOUS))
-    }
-
     fn apply(&mut self, setting: Setting) {
         match setting {
             Setting::Acl(is_on) => self.options.has_acl = is_on,
@@ -200,8 +188,6 @@ impl MountRequest {
             Setting::CacheBytes(bytes) => self.cache_bytes = bytes,
             Setting::Capabilities(is_on) => self.options.has_capabilities = is_on,
             Setting::CongestionThreshold(count) => self.congestion_threshold = Some(count),
-            Setting::DeferEntries => self.burst_length = self.burst_length.or(Some(BURST_LENGTH)),
-            Setting::DeferEntriesAfter(count) => self.burst_length = Some(count),
             Setting::ConnectTimeout(time) => self.connect_timeout = Some(time),
             Setting::CopyThreads(count) => self.copy_threads = count.into(),
             Setting::DeferConnect => self.defers_connect = true,
@@ -256,17 +242,9 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_names_are_deferred_only_on_request() {
-        for (options, expected) in [
-            ("defaults", None),
-            ("defer-entries", Some(16)),
-            ("defer-entries-after=3", Some(3)),
-            ("defer-entries-after=3,defer-entries", Some(3)),
-            ("defer-entries,dirsync", None),
-        ] {
-            let request = read(&["a:/v", "/srv", "-o", options]).unwrap();
-            assert_eq!((request.defers_after(), request.mistakes.len()), (expected, 0), "{options}");
-        }
+    fn the_options_of_removed_modes_are_accepted() {
+        let options = "defer-entries,defer-entries-after=3,io_uring,request-threads=4";
+        assert!(read(&["a:/v", "/srv", "-o", options]).unwrap().mistakes.is_empty());
     }
 
     #[test]

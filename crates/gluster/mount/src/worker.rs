@@ -10,9 +10,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fuse::abi::InitFlags;
 use futures_executor::block_on;
-use gluster_client::{Errno, FileSystem, Inode, Resources, Spawner, inodes_to_reclaim};
+use gluster_client::{Errno, FileSystem, Inode, Resources, Spawner, file_to_reclaim};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use observe::condition;
@@ -67,11 +66,11 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
         let pending = inherited.iter().filter(|buffer| buffer.failure().is_none());
         connections.enable_leases(
             request.cache_bytes,
-            pending.flat_map(|it| inodes_to_reclaim(it.bytes())).collect(),
+            pending.filter_map(|it| file_to_reclaim(it.bytes())).collect(),
         );
     }
     let (spawner, background) = Spawner::new();
-    let resources = Resources { spawner, buffers: Arc::new(buffers), defers_after: request.defers_after() };
+    let resources = Resources { spawner, buffers: Arc::new(buffers) };
     let (volume, subdirectory) = connect(request, &volfile, &connections, &store, &resources, &mut wait)?;
     let hold = match exclusive {
         Some((path, term)) => {

@@ -10,8 +10,10 @@ use supervisor::{Slab, SlabBuffer};
 use crate::handover::HandoverStore;
 
 /// The name, buffer count and data size of each slab, smallest first. Other numbers need another name.
-const SLABS: [(&str, usize, u32); 3] =
-    [("deferred-entries", 256, 3 << 10), ("small-writes", 64, 128 << 10), ("large-writes", 8, 1 << 20)];
+const SLABS: [(&str, usize, u32); 2] = [("small-writes", 64, 128 << 10), ("large-writes", 8, 1 << 20)];
+
+/// The slab in which a mount of release 0.3.0 records deferred changes of names.
+const DEFERRED_ENTRIES: (&str, usize, u32) = ("deferred-entries", 256, 3 << 10);
 
 /// Room for a `BufferHeader`.
 const HEADER_BYTES: u32 = 128;
@@ -26,6 +28,11 @@ impl WriteBuffers {
             let (slab, left) = Slab::open(store.memory(name)?, count, HEADER_BYTES + bytes)?;
             slabs.push(slab);
             inherited.extend(left);
+        }
+        // The replay reports what release 0.3.0 has left there.
+        if let Some(memory) = store.inherited_memory(DEFERRED_ENTRIES.0) {
+            let (_, count, bytes) = DEFERRED_ENTRIES;
+            inherited.extend(Slab::open(memory, count, HEADER_BYTES + bytes)?.1);
         }
         Ok((Self(slabs), inherited.into_iter().map(SharedBuffer::boxed).collect()))
     }

@@ -21,24 +21,16 @@ pub const SECOND: &str = "/mnt/second";
 #[derive(Clone, Copy)]
 enum System {
     Volume(Contender),
-    /// Lockstep with `-o defer-entries`.
-    Deferring,
     MooseFs,
 }
 
-const SYSTEMS: [(&str, System); 4] = [
+const SYSTEMS: [(&str, System); 3] = [
     ("Lockstep", System::Volume(OURS)),
-    ("defer-entries", System::Deferring),
     ("GlusterFS", System::Volume(ORIGINAL)),
     ("MooseFS", System::MooseFs),
 ];
 const ROW_GOALS: &[(&str, f64)] = &[("GlusterFS", 1.0), ("MooseFS", 1.0)];
-const MEAN_GOALS: [(&str, &str, f64); 4] = [
-    ("Lockstep", "GlusterFS", 4.0),
-    ("Lockstep", "MooseFS", 1.5),
-    ("defer-entries", "GlusterFS", 5.0),
-    ("defer-entries", "MooseFS", 2.0),
-];
+const MEAN_GOALS: [(&str, &str, f64); 2] = [("Lockstep", "GlusterFS", 4.0), ("Lockstep", "MooseFS", 1.5)];
 
 /// Creates 1,200 text files of up to 29 KiB in 132 directories, as archives and as a repository.
 const PREPARE: &str = "set -e; mkdir /run/tree; cd /run/tree
@@ -116,16 +108,12 @@ pub fn run(effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Report> {
 fn deploy_and_measure(system: System, effort: Effort, delay: Option<&Delay>) -> anyhow::Result<Vec<f64>> {
     let contender = match system {
         System::Volume(contender) => contender,
-        System::Deferring => OURS,
         System::MooseFs => {
             return measure(&moosefs::deploy(Layout::Replicated.servers(), &[FIRST, SECOND])?, effort, delay);
         }
     };
     let Contender::Volume { client, .. } = contender else { bail!("only a volume has two clients") };
     let deployment = Deployment::start(contender, Layout::Replicated, "")?;
-    if matches!(system, System::Deferring) {
-        deployment.remount_ours("defer-entries")?;
-    }
     deployment.pool().mount_at("webData", SECOND, client)?;
     measure(deployment.pool(), effort, delay)
 }

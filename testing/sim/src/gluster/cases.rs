@@ -4,7 +4,6 @@
 mod bitrot;
 mod brick_changes;
 mod buffering;
-mod deferral;
 mod dispersal;
 mod distribution;
 mod healing;

@@ -91,8 +91,7 @@ impl World {
             }
             Fault::PowerCut => self.cut_power(brick),
             Fault::FullDisk => {
-                // Deferred operations rely on a disk that takes some time to fill.
-                let is_sudden = self.rng.chance(50) && self.shape.defers_after.is_none();
+                let is_sudden = self.rng.chance(50);
                 let space = if is_sudden { Space::Exhausted } else { Space::Reserve };
                 let bricks = if self.rng.chance(50) { 0..self.servers.len() } else { brick..brick + 1 };
                 let time = self.rng.below(2 * self.shape.outage);

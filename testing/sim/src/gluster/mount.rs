@@ -75,13 +75,8 @@ fn connect(transport: &SimTransport, graph: &Graph) -> Arc<Volume> {
 
 fn file_system(transport: &SimTransport, graph: &Graph, spawner: &Spawner) -> (Rc<FileSystem>, Arc<Volume>) {
     let volume = connect(transport, graph);
-    let defers_after = {
-        let world = &mut transport.world.lock();
-        world.links[transport.client].volume = Arc::downgrade(&volume);
-        world.shape.defers_after.filter(|_| transport.client != world.shape.replicator())
-    };
-    let resources =
-        Resources { spawner: spawner.clone(), buffers: Arc::new(transport.clone()), defers_after };
+    transport.world.lock().links[transport.client].volume = Arc::downgrade(&volume);
+    let resources = Resources { spawner: spawner.clone(), buffers: Arc::new(transport.clone()) };
     (Rc::new(FileSystem::new(graph, Arc::clone(&volume), &resources)), volume)
 }
 
@@ -111,10 +106,7 @@ impl Mount {
     pub fn open_volume(&self, graph: &Graph) -> (FileSystem, Arc<Volume>) {
         let (spawner, buffers) = (self.spawner.clone(), Arc::new(self.transport.clone()));
         let volume = connect(&self.transport, graph);
-        (
-            FileSystem::new(graph, Arc::clone(&volume), &Resources { spawner, buffers, defers_after: None }),
-            volume,
-        )
+        (FileSystem::new(graph, Arc::clone(&volume), &Resources { spawner, buffers }), volume)
     }
 
     /// The layers below the gate, which daemons and brick connections call.

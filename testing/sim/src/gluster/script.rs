@@ -75,7 +75,6 @@ pub fn volume(subvolumes: usize, replication: Replication) -> Shape {
         block_bytes: NUMBER_BYTES,
         locks_eagerly: true,
         writes_behind: false,
-        defers_after: None,
         is_hasty: false,
         change: None,
         takes_locks: false,

@@ -89,9 +89,7 @@ pub struct Shape {
     pub quorum_count: usize,
     /// `performance.write-behind` is on.
     pub writes_behind: bool,
-    /// The mount option `defer-entries-after`, or `None` for `dirsync`.
-    pub defers_after: Option<u32>,
-    /// Applications hardly pause, and close many files at once, so that deferred operations pile up.
+    /// Applications hardly pause, and close many files at once, so that their operations overlap.
     pub is_hasty: bool,
     /// What the administrator changes while files are open. No fault is injected then, so no call may fail.
     pub change: Option<BrickChange>,
@@ -182,7 +180,6 @@ impl Shape {
             locks_eagerly: true,
             quorum_count: 0,
             writes_behind: Rng::new(seed, 5).chance(80),
-            defers_after: Rng::new(seed, 6).pick(&[None, None, Some(0), Some(0), Some(2)]),
             is_hasty: false,
             change: None,
             takes_locks: false,
@@ -206,7 +203,6 @@ impl Shape {
         Self {
             is_hasty: true,
             leasing: u64::MAX,
-            defers_after: Some(0),
             mounts: rng.pick(&[1, 1, 2]),
             steps: self.steps + 10,
             subvolumes,

@@ -295,10 +295,7 @@ impl Mount {
     async fn chmod(&self, found: &Found) -> Result<(), Errno> {
         let run = async |own| {
             let changes = SetAttributes { mode: Some(MODE ^ own), ..SetAttributes::default() };
-            match self.volume().buffer_attributes(&self.caller, &found.inode, &changes) {
-                Some(expected) => Ok(expected),
-                None => self.volume().set_attributes(&self.caller, &found.inode, &changes).await,
-            }
+            self.volume().set_attributes(&self.caller, &found.inode, &changes).await
         };
         self.record(vec![(Key::Mode(found.id()), Value::Own)], run).await.map(drop)
     }

@@ -5,10 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use gluster_client::{Buffer, BufferStore, Errno, inodes_to_reclaim};
+use gluster_client::{Buffer, BufferStore, Errno, file_to_reclaim};
 use gluster_format::Gfid;
-use gluster_format::deferral::Header;
-use gluster_format::xdr::{Reader, Xdr};
 
 use super::history::{Id, Key, id};
 use super::transport::SimTransport;
@@ -53,7 +51,7 @@ impl WriteBuffers {
         self.stored
             .values()
             .filter(|it| it.client == client && it.failure.is_none())
-            .flat_map(|it| inodes_to_reclaim(&it.bytes))
+            .filter_map(|it| file_to_reclaim(&it.bytes))
             .collect()
     }
 
@@ -164,13 +162,11 @@ impl Buffer for SimBuffer {
         let world = &mut self.world.lock();
         let stored = world.stored(self.number);
         stored.failure = Some(errno);
-        let is_entry = Header::read(&mut Reader::new(&stored.bytes)).is_ok();
         let (client, file, is_exposed) = (stored.client, id(&stored.gfid()), stored.is_exposed);
         let operations = std::mem::take(&mut stored.operations);
         world.note(|| format!("-- c{client} gives up {operations:?}: {errno:?}"));
-        let is_removed =
-            !is_entry && matches!(errno, Errno::NOENT | Errno::STALE) && world.history.is_condemned(file);
-        let lacks_space = !is_entry && errno == Errno::NOSPC && world.had_full_disk;
+        let is_removed = matches!(errno, Errno::NOENT | Errno::STALE) && world.history.is_condemned(file);
+        let lacks_space = errno == Errno::NOSPC && world.had_full_disk;
         // The write itself may have reached too few bricks before the set lost its quorum.
         let is_torn = errno == Errno::IO
             && world.disturbed.len() > world.shape.redundancy()

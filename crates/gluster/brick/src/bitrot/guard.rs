@@ -16,7 +16,7 @@ use super::verifier::{Verdict, Verifier};
 use super::versioning::Versioning;
 use crate::client::Call;
 use crate::object::Object;
-use crate::outcome::{Outcome, Success, encode_reply};
+use crate::outcome::{Success, encode_reply};
 use crate::response::{Response, error_response};
 use crate::store::Store;
 
@@ -153,17 +153,6 @@ impl DamageGuard {
         if !keeps_nothing && !self.versioning.changes().contains(gfid) {
             // Damage shows in the quarantine, and any other failure in the change itself.
             let _ = self.verifier.verify_if_quick(gfid);
-        }
-    }
-
-    /// Runs `create`, which gives the file `gfid` its contents whether or not it exists.
-    pub fn fill<T>(&self, gfid: Gfid, create: impl FnOnce() -> Outcome<T>) -> Outcome<T> {
-        if !self.versioning.is_on() {
-            return create();
-        }
-        match self.versioning.begin_change(gfid, || self.store.inode(&gfid)) {
-            Err(Errno::STALE) => create().inspect(|_| self.versioning.changes().add(gfid)),
-            change => change.map_err(Into::into).and_then(|_change| create()),
         }
     }
 

@@ -20,8 +20,8 @@ use crate::locked_io::LockedIo;
 use crate::locks::Locks;
 use crate::mandatory::MandatoryLocking;
 use crate::ops::{
-    Arbiter, CloseOps, CounterOps, CreateOps, DataOps, DeferredOps, DirectoryOps, EntryOps, LockOps,
-    LookupOps, SetAttrOps, XattrOps, XdataFiller,
+    Arbiter, CloseOps, CounterOps, CreateOps, DataOps, DirectoryOps, EntryOps, LockOps, LookupOps,
+    SetAttrOps, XattrOps, XdataFiller,
 };
 use crate::pipeline::Pipeline;
 use crate::policy::{CurrentPolicy, Policy};
@@ -113,7 +113,6 @@ impl Brick {
         let arbiter = Arbiter::new(&store, &leases, &locking);
         let handlers = Handlers {
             lookups: LookupOps::new(&store, &policy, &index, &locks, &accounting, &filler, guard),
-            deferred: DeferredOps::new(&store, &policy, &space, &leases, &create, guard),
             entries: EntryOps::new(&store, &policy, &index, &caches, &trash, &removed_directories),
             data: DataOps::new(&store, &policy, &caches, &space, &leases, reads),
             setattr: SetAttrOps::new(&store, &policy, &caches, &retention, &filler),

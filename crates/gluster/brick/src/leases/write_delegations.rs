@@ -40,10 +40,6 @@ impl Leases {
         self.table().has_connected_writer(gfid)
     }
 
-    pub fn is_writer(&self, client: ClientId, gfid: &Gfid) -> bool {
-        self.table().writer(gfid) == Some(client)
-    }
-
     /// Makes the mounts flush and stop buffering if the disk is nearly full, so that a call that finds no space fails
     /// itself.
     pub fn recall_writers_unless_ample(&self) {
@@ -93,17 +89,14 @@ impl Leases {
         mount.inspect(|mount| self.record_writing_mount(*mount)).is_some()
     }
 
-    /// Grants the write delegation that a LEASE requests. Fails with EOPNOTSUPP if the volume's options rule that out for all such inodes.
+    /// Grants the write delegation that a LEASE requests. Fails with EOPNOTSUPP for a directory, and if the volume's options
+    /// rule that out for all files.
     pub fn delegate(&self, call: &Call<'_>, gfid: Gfid) -> Outcome<LeaseOf> {
-        let (policy, object) = (self.policy.get(), self.store.inode(&gfid)?);
-        let is_directory = FileType::from_raw_mode(object.stat()?.st_mode).is_dir();
-        if !policy.allows_requested_delegations() || is_directory && !policy.allows_deferral() {
+        let is_directory = FileType::from_raw_mode(self.store.inode(&gfid)?.stat()?.st_mode).is_dir();
+        if is_directory || !self.policy.get().allows_requested_delegations() {
             return Err(Errno::OPNOTSUPP.into());
         }
-        // The mount cannot predict the permissions in such a directory.
-        let has_acl =
-            is_directory && object.xattr_names()?.iter().any(|name| name.starts_with("system.posix_acl_"));
-        if has_acl || !self.delegate_writes(call.client.id, gfid) {
+        if !self.delegate_writes(call.client.id, gfid) {
             return Err(Errno::AGAIN.into());
         }
         Ok(Success::with_xdata(
@@ -112,17 +105,13 @@ impl Leases {
         ))
     }
 
-    /// Executes a deferred LEASE that concerns a write delegation.
-    pub fn claim_or_end_delegation(&self, client: ClientId, request: &Lease<'_>) -> Result<()> {
-        let table = &mut self.table();
-        if !request.xdata.contains(write_delegation::KEY) {
-            table.end_write_delegation(client, &request.gfid);
-            return Ok(());
+    /// Executes a deferred LEASE that gives a write delegation up. None is granted without a reply.
+    pub fn end_delegation(&self, client: ClientId, request: &Lease<'_>) -> Result<()> {
+        if request.xdata.contains(write_delegation::KEY) {
+            return Err(Errno::NOLCK);
         }
-        table
-            .claim(client, request.gfid, !self.policy.get().allows_deferral())
-            .then_some(())
-            .ok_or(Errno::NOLCK)
+        self.table().end_write_delegation(client, &request.gfid);
+        Ok(())
     }
 
     /// Suspends a request that reads or flushes an inode for which another client has a write delegation, or may

@@ -11,7 +11,6 @@ use gluster_format::open_flags::OpenFlags;
 use gluster_format::rpc::Caller;
 
 use super::FileSystem;
-use crate::admission::ALL;
 use crate::volume::{Expected, Retries};
 use crate::{Errno, Handle, HeldInode, Inode, Result};
 
@@ -41,7 +40,6 @@ impl FileSystem {
         let mut retries = Retries::default();
         loop {
             let (inode, attributes) = self.lookup(caller, parent, name).await?;
-            self.gate.drain_deferred(inode.gfid).await;
             let held = Box::pin(self.holds.take(&inode, &attributes)).await;
             // Any other error is for the operation that follows to report. A file in split-brain still has a name.
             let is_removed = matches!(held, Err(Errno::NOENT | Errno::STALE));
@@ -64,10 +62,6 @@ impl FileSystem {
         flags: OpenFlags,
         mode: (u32, u32),
     ) -> Result<(Arc<Handle>, Iatt)> {
-        if let Some(created) = self.gate.deferral().create(caller, (parent.gfid, name), flags, mode).await {
-            return Ok(created);
-        }
-        let _exclusion = self.gate.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.create(caller, (parent, name), flags, mode)).await,
             None => Box::pin(self.volume.creator().create(caller, parent, name, flags, mode)).await,
@@ -82,7 +76,6 @@ impl FileSystem {
         dev: u64,
         mode: (u32, u32),
     ) -> Result<(Arc<Inode>, Iatt)> {
-        let _exclusion = self.gate.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.mknod(caller, (parent, name), dev, mode)).await,
             None => {
@@ -95,10 +88,6 @@ impl FileSystem {
     pub async fn unlink(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
         self.note_removal(caller, parent);
         self.gate.drain_named(caller, &[(parent, name)]).await;
-        if self.gate.deferral().unlink(caller, (parent.gfid, name)).await.is_some() {
-            return Ok(());
-        }
-        let _exclusion = self.gate.exclude(parent.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.unlink(caller, parent, name)).await,
             None => Box::pin(self.volume.remover().unlink(caller, parent, name, Expected::Anything)).await,
@@ -112,13 +101,6 @@ impl FileSystem {
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
     ) -> Result<()> {
-        let _parents = [self.gate.exclude(old.0.gfid).await, self.gate.exclude(new.0.gfid).await];
-        let moves_directory = self.volume.subvolumes().iter().all(|set| set.has_leases())
-            && !Box::pin(self.volume.resolver().lookup(caller, old.0, old.1))
-                .await
-                .is_ok_and(|(inode, _)| !inode.is_directory());
-        // A directory is often renamed to publish what has been created below it.
-        let _others = if moves_directory { Some(self.gate.exclude(ALL).await) } else { None };
         self.gate.drain_named(caller, &[old, new]).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.rename(caller, old, new)).await,
@@ -134,7 +116,6 @@ impl FileSystem {
         name: &[u8],
     ) -> Result<Iatt> {
         let _exclusion = self.gate.exclude(inode.gfid).await;
-        let _parent = self.gate.exclude(parent.gfid).await;
         let link = || self.volume.creator().link(caller, inode, parent, name);
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.with_size(link())).await,
@@ -150,7 +131,6 @@ impl FileSystem {
         target: &[u8],
         umask: u32,
     ) -> Result<(Arc<Inode>, Iatt)> {
-        let _exclusion = self.gate.exclude(parent.gfid).await;
         Box::pin(self.volume.creator().symlink(caller, parent, name, target, umask, &Dict::default())).await
     }
 
@@ -161,21 +141,12 @@ impl FileSystem {
         name: &[u8],
         mode: (u32, u32),
     ) -> Result<(Arc<Inode>, Iatt)> {
-        if let Some(made) = self.gate.deferral().mkdir(caller, (parent.gfid, name), mode).await {
-            return Ok(made);
-        }
-        let _exclusion = self.gate.exclude(parent.gfid).await;
         Box::pin(self.volume.creator().mkdir(caller, parent, name, mode, self.volume.transport().new_gfid()))
             .await
     }
 
     pub async fn rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
         self.note_removal(caller, parent);
-        if self.gate.deferral().rmdir(caller, (parent.gfid, name)).await.is_some() {
-            return Ok(());
-        }
-        // Another client may give the name to any directory meanwhile.
-        let _exclusion = self.gate.exclude(ALL).await;
         Box::pin(self.volume.remover().rmdir(caller, parent, name)).await
     }
 
@@ -187,7 +158,6 @@ impl FileSystem {
         name: &[u8],
         directory: &Inode,
     ) -> Result<()> {
-        let _exclusion = self.gate.exclude(ALL).await;
         Box::pin(self.volume.remover().rmdir_if(caller, parent, name, Some(directory.gfid))).await
     }
 
@@ -209,8 +179,6 @@ impl FileSystem {
     }
 
     pub async fn sync_directory(&self, directory: &Inode) -> Result<()> {
-        self.gate.drain_deferred(directory.gfid).await;
-        let synced = self.volume.directories().flush(directory.gfid).await;
-        self.gate.deferral().take_failure(&directory.gfid).and(synced)
+        self.volume.directories().flush(directory.gfid).await
     }
 }

@@ -103,7 +103,6 @@ impl FileSystem {
         new: (&Inode, &[u8]),
         is_known: impl Fn(&Gfid) -> bool,
     ) -> Result<bool> {
-        let _parents = [self.gate.exclude(old.0.gfid).await, self.gate.exclude(new.0.gfid).await];
         self.volume.takeover().finish_rename(old, new, is_known).await
     }
 }

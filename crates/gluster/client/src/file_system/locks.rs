@@ -16,7 +16,6 @@ impl FileSystem {
         command: LockCommand,
         range: &LockRange<'static>,
     ) -> Result<LockRange<'static>> {
-        self.gate.drain_deferred(handle.inode.gfid).await;
         self.volume.posix_locks().lock(caller, handle, command, range).await
     }
 
@@ -28,7 +27,6 @@ impl FileSystem {
         range: &LockRange<'static>,
         interrupt: oneshot::Receiver<()>,
     ) -> Result<()> {
-        self.gate.drain_deferred(handle.inode.gfid).await;
         self.volume.posix_locks().wait_for_lock(caller, handle, range, interrupt).await
     }
 

@@ -51,26 +51,20 @@ pub(crate) struct WriterState(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The process that has written since the last close(2).
-    pid: Option<i32>,
+    /// The file has been written through this handle since its last close(2).
+    is_writing: bool,
     failure: Option<Arc<WriteFailure>>,
     fails_next_write: bool,
     is_released: bool,
 }
 
 impl WriterState {
-    pub fn pid(&self) -> Option<i32> {
-        self.0.lock().pid
+    pub fn is_writing(&self) -> bool {
+        self.0.lock().is_writing
     }
 
-    pub fn set_pid(&self, pid: Option<i32>) {
-        self.0.lock().pid = pid;
-    }
-
-    /// Reports that the deferred creation of the file has failed.
-    pub fn fail(&self, gfid: Gfid, errno: Errno) {
-        let state = &mut self.0.lock();
-        (state.failure, state.fails_next_write) = (Some(WriteFailure::new(gfid, errno, None)), true);
+    pub fn set_writing(&self, is_writing: bool) {
+        self.0.lock().is_writing = is_writing;
     }
 
     /// Fails once after each failure, so that a writer can go on when a full disk has been cleared.

@@ -24,7 +24,6 @@ mod on_access;
 mod options;
 mod other_names;
 mod removals;
-mod removed_names;
 mod sink_entries;
 mod split_brain;
 mod split_brain_choices;

@@ -12,7 +12,6 @@ use gluster_format::rpc::Caller;
 use super::{ANONYMOUS_INODE_DIR_PREFIX, DIRTY, Leases, Loc};
 use crate::brick_set::BrickSet;
 use crate::inode::Inode;
-use crate::layout::LINK;
 use crate::session::{CachedDirEntry, CompoundPurpose, LeaseCoverage, LogicalTime, Session};
 
 /// A brick reports no facts of an inode whose changelog blames another brick.
@@ -42,27 +41,9 @@ impl Leases<'_> {
         self.set.bricks.iter().for_each(|brick| self.set.transport.with_session(brick.number, &mut act));
     }
 
-    /// What a name in a delegated directory refers to, if all bricks are known to agree.
-    pub fn cached_name(self, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
-        let on = |member: usize| self.with_session(member, |it, _| it.cached_name(directory, name));
-        on(0).filter(|first| (1..self.set.bricks.len()).all(|member| on(member) == Some(*first)))
-    }
-
-    pub fn has_only_names(self, directory: &Gfid, accept: &dyn Fn(&[u8]) -> bool) -> bool {
-        self.all_sessions(|it, _| it.cached_names(directory).is_some_and(|mut all| all.all(accept)))
-    }
-
     /// Whether all bricks are known to have the inode, with clean changelogs.
     pub fn is_healthy(self, gfid: &Gfid) -> bool {
         self.all_sessions(|it, _| it.cached_facts(gfid).is_some_and(|facts| is_clean(&facts)))
-    }
-
-    /// Whether a file is known to be healthy, to have one name, and to be no part of a migration.
-    pub fn has_one_name(self, gfid: &Gfid) -> bool {
-        let is_simple = |facts: Facts<'_>| {
-            is_clean(&facts) && facts.attributes.nlink == 1 && !facts.xattrs.contains(LINK)
-        };
-        self.all_sessions(|it, _| it.cached_facts(gfid).is_some_and(is_simple))
     }
 
     /// Makes the next lookup of a directory reach the bricks. No lease is recalled for a change made directly on a disk.

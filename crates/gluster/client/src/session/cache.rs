@@ -162,14 +162,6 @@ impl Cache {
         self.leases.contains(gfid)
     }
 
-    /// Takes the lease on a gfid that no other client knows yet.
-    pub fn claim(&mut self, gfid: Gfid) {
-        self.remove(&gfid);
-        self.leases.put(gfid, Lease { is_delegated: true, ..Lease::default() });
-        self.bytes += LEASE_BYTES;
-        self.check();
-    }
-
     pub fn listing(
         &mut self,
         caller: &Caller<'_>,

@@ -11,7 +11,7 @@ const NAME_BYTES: usize = 80;
 pub const NAME_BYTES_MAX: usize = 255;
 
 /// Whether a brick treats a name like any other.
-pub(crate) fn is_plain_name(directory: &Gfid, name: &[u8]) -> bool {
+pub(super) fn is_plain_name(directory: &Gfid, name: &[u8]) -> bool {
     name.len() <= NAME_BYTES_MAX
         && !matches!(name, b"." | b"..")
         && (*directory != ROOT || name != brick::INTERNAL_DIR.as_bytes())

@@ -104,22 +104,10 @@ impl Session {
         self.may_request_delegation(gfid) && self.cache.is_delegated(gfid)
     }
 
-    /// Takes the write delegation of an inode that this client is about to create. The next call tells the brick.
-    pub(crate) fn claim(&mut self, now: Duration, gfid: Gfid) {
-        self.cache.claim(gfid);
-        self.writes.0.insert(gfid, Delegation { is_granted: true, used_at: now, ..Delegation::default() });
-        self.deferred.push(Deferred::new(&Caller::default(), &delegation_request(gfid), &[]));
-    }
-
     pub(crate) fn pin_granted(&mut self, now: Duration, gfid: &Gfid) {
         if let Some(delegation) = self.writes.0.get_mut(gfid).filter(|it| it.is_granted) {
             (delegation.is_pinned, delegation.used_at) = (true, now);
         }
-    }
-
-    /// Whether the delegation has been pinned on this connection from the start.
-    pub(crate) fn is_undisturbed(&self, gfid: &Gfid) -> bool {
-        self.writes.0.get(gfid).is_some_and(|it| it.is_pinned && !it.is_reclaimed)
     }
 
     /// Makes the next WRITE to the file request a write delegation.

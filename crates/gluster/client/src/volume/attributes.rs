@@ -36,30 +36,12 @@ pub struct SetAttributes {
 }
 
 impl SetAttributes {
-    pub(crate) fn after(self, earlier: Self) -> Self {
-        Self {
-            mode: self.mode.or(earlier.mode),
-            uid: self.uid.or(earlier.uid),
-            gid: self.gid.or(earlier.gid),
-            atime: self.atime.or(earlier.atime),
-            mtime: self.mtime.or(earlier.mtime),
-        }
-    }
-
     /// Makes the changes in a copy of an inode's attributes.
     pub fn apply_to(&self, it: &mut Iatt) {
         it.mode = self.mode.map_or(it.mode, |mode| crate::inode::kind(it.mode) | mode);
         (it.uid, it.gid) = (self.uid.unwrap_or(it.uid), self.gid.unwrap_or(it.gid));
         (it.atime, it.atime_nsec) = self.atime.unwrap_or((it.atime, it.atime_nsec));
         (it.mtime, it.mtime_nsec) = self.mtime.unwrap_or((it.mtime, it.mtime_nsec));
-    }
-
-    /// Whether a brick is certain to permit the changes. It does not know the capabilities that the kernel has accepted.
-    pub(crate) fn is_permitted(&self, caller: &Caller<'_>, inode: &Iatt) -> bool {
-        caller.uid == 0
-            || caller.uid == inode.uid
-                && self.uid.is_none_or(|uid| uid == inode.uid)
-                && self.gid.is_none_or(|gid| gid == inode.gid)
     }
 
     pub(super) fn request(&self) -> (Iatt, i32) {

@@ -9,7 +9,6 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Request, StatFs, StatFsOf};
 use gluster_format::quota::IGNORE_DEEM_STATFS;
 use gluster_format::rpc::Caller;
-use gluster_format::write_delegation::{AMPLE_BYTES, AMPLE_INODES};
 use parking_lot::Mutex;
 
 use crate::Transport;
@@ -74,13 +73,6 @@ impl Space<'_> {
         let lifetime = usages.iter().map(|usage| usage.map_or(0, |usage| usage.lifetime_s())).min();
         *cache() = (Arc::clone(&usages), now..now + lifetime.unwrap_or(0).clamp(CACHE_MIN_S, CACHE_MAX_S));
         usages
-    }
-
-    /// Whether every subvolume has much more room than a mount's deferred operations can take.
-    pub async fn has_ample_space(self) -> bool {
-        self.usages().await.iter().all(|usage| {
-            usage.is_some_and(|it| it.spare_bytes > AMPLE_BYTES && it.spare_inodes > AMPLE_INODES)
-        })
     }
 
     pub(super) async fn measure(self, at: usize) -> Option<Usage> {

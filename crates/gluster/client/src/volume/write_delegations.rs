@@ -36,10 +36,6 @@ impl<'v> WriteDelegations<'v> {
         self.sets().flat_map(|set| set.pinned_on(brick)).collect()
     }
 
-    pub(crate) fn end(self, gfid: Gfid) {
-        self.sets().for_each(|set| set.end_write_delegation(gfid));
-    }
-
     /// Replays a dead process's changes to `inodes`, only on the bricks that have let this one reclaim the delegations.
     pub(crate) async fn confined<T>(self, inodes: &[Gfid], replay: impl Future<Output = T>) -> T {
         self.sets().for_each(|set| inodes.iter().for_each(|gfid| set.confine(*gfid)));

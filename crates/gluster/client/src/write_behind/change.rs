@@ -1,4 +1,4 @@
-//! One buffered write or change of attributes.
+//! One buffered write.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -6,28 +6,22 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::rpc::{CallTime, Caller};
-use gluster_format::write_delegation::{BufferHeader, Timestamp};
+use gluster_format::write_delegation::BufferHeader;
 use gluster_format::xdr::{Reader, Xdr};
 use uuid::Uuid;
 
 use super::Layers;
 use crate::claims::overlap;
-use crate::{Buffer, Errno, Handle, Inode, Result, SetAttributes, WriteFailure};
+use crate::{Buffer, Errno, Handle, Inode, Result, WriteFailure};
 
 /// A smaller write gains more by waiting to be merged.
 const PIPELINED_BYTES_MIN: u64 = 512 << 10;
 
 /// What an application has asked for.
 #[derive(Clone, Copy)]
-pub(super) enum Operation<'a> {
-    Write { offset: u64, bytes: &'a [u8] },
-    SetAttributes(&'a SetAttributes),
-}
-
-impl<'a> Operation<'a> {
-    pub const fn data(self) -> &'a [u8] {
-        if let Self::Write { bytes, .. } = self { bytes } else { &[] }
-    }
+pub(super) struct Write<'a> {
+    pub offset: u64,
+    pub bytes: &'a [u8],
 }
 
 /// When and how a change was made. A replay after a restart does without it.
@@ -43,26 +37,20 @@ pub(super) struct Origin {
 /// What decides whether two changes can be in flight together.
 #[derive(Clone, Debug)]
 pub(super) struct Extent {
-    /// `None` for a change of attributes.
-    bytes: Option<Range<u64>>,
+    bytes: Range<u64>,
     is_overwrite: bool,
 }
 
 impl Extent {
     /// Whether the two changes can be in one batch. Writes that extend the file cannot, so that a failure leaves no hole.
     pub fn can_accompany(&self, other: &Self) -> bool {
-        match (&self.bytes, &other.bytes) {
-            (None, None) => true,
-            (Some(own), Some(theirs)) => self.is_overwrite && other.is_overwrite && !overlap(own, theirs),
-            _ => false,
-        }
+        self.is_overwrite && other.is_overwrite && !overlap(&self.bytes, &other.bytes)
     }
 
     /// Whether this change is worth sending before `earlier` is answered. Otherwise the network would be idle while the
     /// bricks write a large one, and the bricks while it is transferred.
     pub fn can_follow(&self, earlier: &Self) -> bool {
-        self.bytes.as_ref().is_some_and(|own| own.end - own.start >= PIPELINED_BYTES_MIN)
-            && self.can_accompany(earlier)
+        self.bytes.end - self.bytes.start >= PIPELINED_BYTES_MIN && self.can_accompany(earlier)
     }
 }
 
@@ -74,29 +62,36 @@ pub(super) struct Change {
 }
 
 impl Change {
-    /// Records an operation in an empty buffer that is large enough.
+    /// Records a write in an empty buffer that is large enough.
     pub fn new(
         mut buffer: Box<dyn Buffer>,
         (gfid, sequence): (Gfid, u64),
-        operation: Operation<'_>,
+        write: Write<'_>,
         origin: Origin,
     ) -> Self {
-        let (offset, SetAttributes { mode, uid, gid, atime, mtime }) = match operation {
-            Operation::Write { offset, .. } => (Some(offset), SetAttributes::default()),
-            Operation::SetAttributes(changes) => (None, *changes),
+        let header = BufferHeader {
+            gfid,
+            sequence,
+            kind: BufferHeader::WRITE,
+            offset: write.offset,
+            reserved: [0; _],
         };
-        let [atime, mtime] = [atime, mtime].map(|time| time.map(|(s, nsec)| Timestamp { s, nsec }));
-        let header = BufferHeader { gfid, sequence, offset, mode, uid, gid, atime, mtime };
         let mut encoded: Vec<u8> = Vec::with_capacity(96);
         header.write(&mut encoded);
-        assert!(buffer.append([&encoded, operation.data()]), "the buffer was allocated for this data");
+        assert!(buffer.append([&encoded, write.bytes]), "the buffer was allocated for this data");
         Self { header, header_bytes: encoded.len(), buffer, origin }
     }
 
+    /// Discards a buffer that holds no write.
     pub fn inherit(buffer: Box<dyn Buffer>) -> Option<Self> {
-        let mut from = Reader::new(buffer.bytes());
-        let header = BufferHeader::read(&mut from).ok()?;
-        let header_bytes = buffer.bytes().len() - from.rest().len();
+        let Some((header, header_bytes)) = read_header(buffer.bytes()) else {
+            // A process that dies right after an allocation leaves an empty buffer.
+            if let Some(gfid) = buffer.bytes().first_chunk() {
+                tracing::error!(gfid = %Uuid::from_bytes(*gfid), "cannot complete an operation that release 0.3.0 has deferred");
+            }
+            buffer.discard();
+            return None;
+        };
         Some(Self { header, header_bytes, buffer, origin: Origin::default() })
     }
 
@@ -109,8 +104,8 @@ impl Change {
         &self.buffer.bytes()[self.header_bytes..]
     }
 
-    fn range(&self) -> Option<Range<u64>> {
-        self.header.offset.map(|offset| offset..offset.saturating_add(self.data().len() as u64))
+    fn range(&self) -> Range<u64> {
+        self.header.offset..self.header.offset.saturating_add(self.data().len() as u64)
     }
 
     pub fn failure(&self) -> Option<Errno> {
@@ -122,9 +117,8 @@ impl Change {
     }
 
     /// Merges a write that continues this one, if it fits.
-    pub fn extend(&mut self, operation: Operation<'_>, origin: &Origin) -> bool {
-        let Operation::Write { offset, bytes } = operation else { return false };
-        let is_merged = self.range().is_some_and(|it| it.end == offset) && self.buffer.append([bytes, &[]]);
+    pub fn extend(&mut self, write: Write<'_>, origin: &Origin) -> bool {
+        let is_merged = self.range().end == write.offset && self.buffer.append([write.bytes, &[]]);
         if is_merged {
             self.origin.time = origin.time;
             self.origin.is_overwrite &= origin.is_overwrite;
@@ -140,12 +134,18 @@ impl Change {
     fn caller(&self) -> Caller<'static> {
         Caller { time: self.origin.time, ..Caller::default() }
     }
+}
 
-    fn attributes_after(&self, earlier: SetAttributes) -> SetAttributes {
-        let BufferHeader { mode, uid, gid, atime, mtime, .. } = &self.header;
-        let [atime, mtime] = [atime, mtime].map(|time| time.as_ref().map(|time| (time.s, time.nsec)));
-        SetAttributes { mode: *mode, uid: *uid, gid: *gid, atime, mtime }.after(earlier)
-    }
+/// The header of a buffered write, and its length.
+fn read_header(bytes: &[u8]) -> Option<(BufferHeader, usize)> {
+    let mut from = Reader::new(bytes);
+    let header = BufferHeader::read(&mut from).ok()?;
+    (header.kind == BufferHeader::WRITE).then_some((header, bytes.len() - from.rest().len()))
+}
+
+/// The file whose write delegation is needed to replay a buffer of a dead process.
+pub fn file_to_reclaim(bytes: &[u8]) -> Option<Gfid> {
+    read_header(bytes).map(|(header, _)| header.gfid)
 }
 
 /// Sends a batch to the bricks, waiting for those that are briefly away.
@@ -161,20 +161,14 @@ pub(super) async fn apply(layers: &Layers, inode: &Arc<Inode>, batch: &[Change])
     volume.delegations().outlast_outage(attempt).await
 }
 
-/// Sends a batch's writes in parallel, or its attributes in one call.
+/// Sends a batch's writes in parallel.
 async fn send(layers: &Layers, inode: &Arc<Inode>, batch: &[Change]) -> Result<()> {
-    if let Some(last) = batch.last().filter(|last| last.range().is_none()) {
-        let merged = batch.iter().fold(SetAttributes::default(), |all, it| it.attributes_after(all));
-        return Box::pin(layers.volume().metadata().set_attributes(&last.caller(), inode, &merged))
-            .await
-            .map(drop);
-    }
-    let write = async |(change, offset): (&Change, u64)| {
+    let write = async |change: &Change| {
         let target = (inode, change.origin.handle.as_deref());
         let data = change.buffer.share().slice(change.header_bytes..);
-        layers.write(&change.caller(), target, offset, (&data).into()).await
+        layers.write(&change.caller(), target, change.header.offset, (&data).into()).await
     };
-    join_all(batch.iter().filter_map(|it| Some(write((it, it.header.offset?))))).await.into_iter().collect()
+    join_all(batch.iter().map(write)).await.into_iter().collect()
 }
 
 /// Gives up `changes`, which belong to one file. Returns `None` if there are none.
@@ -195,8 +189,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_the_writes_of_release_0_3_0_are_replayed() {
+        let buffer = |kind: u32| {
+            [&[7; 16][..], &[0; 8], &kind.to_be_bytes(), &9_u64.to_be_bytes(), &[0; 20], b"data"].concat()
+        };
+        let (header, length) = read_header(&buffer(1)).unwrap();
+        assert_eq!((header.gfid, header.offset, &buffer(1)[length..]), ([7; 16], 9, &b"data"[..]));
+        assert!([0, 2, 6].iter().all(|kind| file_to_reclaim(&buffer(*kind)).is_none()));
+    }
+
+    #[test]
     fn a_large_write_follows_another_only_if_a_failure_leaves_no_hole() {
-        let mib = |at: u64, is_overwrite| Extent { bytes: Some(at << 20..(at + 1) << 20), is_overwrite };
+        let mib = |at: u64, is_overwrite| Extent { bytes: at << 20..(at + 1) << 20, is_overwrite };
         assert!(mib(1, true).can_follow(&mib(0, true)));
         assert!(!mib(1, false).can_follow(&mib(0, false)));
         assert!(!mib(0, true).can_follow(&mib(0, true)));

@@ -27,11 +27,6 @@ impl Layers {
         &self.volume
     }
 
-    /// Whether every file is one inode, of which a brick has a whole copy.
-    pub fn stores_whole_files(&self) -> bool {
-        self.sharding.is_none() && self.volume.subvolumes().iter().all(|set| !set.hides_bricks())
-    }
-
     /// Whether appends gain by being sent together. Those to a sharded file take the size lock, in any order.
     pub(super) const fn can_pipeline(&self) -> bool {
         self.sharding.is_none()

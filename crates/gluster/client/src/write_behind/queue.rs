@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use futures_channel::oneshot;
 use gluster_format::iatt::Iatt;
 
-use super::change::{Change, Extent, Operation, Origin};
+use super::change::{Change, Extent, Origin, Write};
 use crate::buffer_store::BufferStore;
 
 /// A file is flushed without delay once it has this much data, or this many changes.
@@ -64,22 +64,25 @@ impl Queue {
         self.is_closed || self.bytes >= AGGREGATE_BYTES || self.changes.len() >= AGGREGATE_CHANGES
     }
 
-    /// Buffers an operation. Returns false if the queue is closed or the store is exhausted.
-    pub fn push(&mut self, store: &dyn BufferStore, operation: Operation<'_>, mut origin: Origin) -> bool {
+    /// Buffers a write. Returns false if the queue is closed or the store is exhausted.
+    pub fn push(&mut self, store: &dyn BufferStore, write: Write<'_>, mut origin: Origin) -> bool {
         if self.is_closed {
             return false;
         }
-        let (after, length) = (self.attributes_after(operation), operation.data().len());
-        origin.is_overwrite = after.size == self.attributes.size;
-        if !self.changes.back_mut().is_some_and(|last| last.extend(operation, &origin)) {
+        let length = write.bytes.len();
+        let end = write.offset.saturating_add(length as u64);
+        origin.is_overwrite = end <= self.attributes.size;
+        if !self.changes.back_mut().is_some_and(|last| last.extend(write, &origin)) {
             let is_streaming = self.bytes >= AGGREGATE_BYTES && !origin.is_overwrite;
             let large = is_streaming.then(|| store.allocate(length.max(MERGED_BYTES_MAX))).flatten();
-            let room = if length == 0 { 0 } else { length.max(AGGREGATE_BYTES) };
-            let Some(buffer) = large.or_else(|| store.allocate(room)) else { return false };
+            let Some(buffer) = large.or_else(|| store.allocate(length.max(AGGREGATE_BYTES))) else {
+                return false;
+            };
             self.sequence += 1;
-            self.changes.push_back(Change::new(buffer, (after.gfid, self.sequence), operation, origin));
+            self.changes.push_back(Change::new(buffer, (self.attributes.gfid, self.sequence), write, origin));
         }
-        (self.attributes, self.bytes) = (after, self.bytes + length);
+        self.attributes.size = self.attributes.size.max(end);
+        self.bytes += length;
         if self.is_due() {
             self.flusher = None;
         }
@@ -98,17 +101,6 @@ impl Queue {
 
     fn waiting_bytes(&self) -> usize {
         self.changes.iter().map(|change| change.data().len()).sum()
-    }
-
-    fn attributes_after(&self, operation: Operation<'_>) -> Iatt {
-        let mut it = self.attributes.clone();
-        match operation {
-            Operation::Write { offset, bytes } => {
-                it.size = it.size.max(offset.saturating_add(bytes.len() as u64))
-            }
-            Operation::SetAttributes(changes) => changes.apply_to(&mut it),
-        }
-        it
     }
 
     /// Has everything flushed now. The receiver completes when the next batch has been.

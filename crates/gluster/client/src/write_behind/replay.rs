@@ -1,6 +1,6 @@
 //! Completes the changes that a dead process had buffered.
 //!
-//! Some may have reached the bricks already. Repeating them is harmless, because each has a fixed offset or value, and
+//! Some may have reached the bricks already. Repeating them is harmless, because each has a fixed offset, and
 //! the reclaimed delegation has kept other clients away.
 
 use std::collections::{BTreeMap, VecDeque};

@@ -15,7 +15,6 @@ use gluster_format::iatt::{Iatt, LACKS_STORED_TIMES};
 use gluster_format::rpc::{CallTime, Caller};
 
 use super::{Handler, Outcome, to_fuse_errno};
-use crate::kernel_cache::PendingReply;
 use crate::nodes::inode_number;
 
 fn attr(ino: u64, found: &Iatt) -> Attr {
@@ -129,7 +128,6 @@ impl Handler {
         volume: &FileSystem,
         inode: &Arc<Inode>,
         args: &SetattrIn,
-        pending: &PendingReply,
     ) -> Outcome {
         let is = |bit: u32| args.valid & bit != 0;
         let mut found = None;
@@ -145,13 +143,6 @@ impl Handler {
         let time = Some(CallTime { s: now.0 as u64, nsec: now.1, changes: 0 });
         let (caller, changes) = (&Caller { time, ..caller.clone() }, requested_changes(args, now));
         let is_empty = changes == SetAttributes::default();
-        if found.is_none()
-            && !is_empty
-            && let Some(expected) = volume.buffer_attributes(caller, inode, &changes)
-        {
-            pending.mark_as_estimate();
-            return Ok(self.attributes(&expected));
-        }
         let found = match found.transpose().map_err(to_fuse_errno)? {
             Some(found) if is_empty => found,
             _ if self.is_privilege_removal(caller, volume, inode, args).await? => {

@@ -65,7 +65,7 @@ impl Handler {
                 sized(uuid::Uuid::from_bytes(inode.gfid).to_string().into_bytes(), args.size)
             }
             Operation::Getxattr(args, name) if name == COUNTS => {
-                let (calls, requests) = (volume.brick_calls().await, self.traffic.requests());
+                let (calls, requests) = (volume.brick_calls(), self.traffic.requests());
                 let waiters = self.waiters.lock().count();
                 sized(
                     format!("requests={requests} calls={calls} lock-waiters={waiters}").into_bytes(),

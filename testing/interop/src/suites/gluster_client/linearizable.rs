@@ -11,7 +11,6 @@ use crate::suites::gluster_servers::{GlusterContext, Pool, scenario};
 
 pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("linearizable-on-ours", false, |_| run(Lockstep, [DEFAULT; 4], None)),
-    scenario("linearizable-with-deferral", false, |_| run(Lockstep, [DEFERRING; 4], None)),
     scenario("linearizable-on-real-bricks", false, |_| run(GlusterFs, [UNCACHED; 4], None)),
     scenario("linearizable-beside-the-real-client", false, |_| {
         run(Lockstep, [DEFAULT, REAL, DEFAULT, DEFAULT], None)
@@ -25,7 +24,6 @@ const THREADS: usize = 2;
 
 /// The test's command for mounting the volume with default options. The mount point must be appended.
 const DEFAULT: &str = "mount -t glusterfs gluster-00-servers:/v";
-const DEFERRING: &str = "mount -t glusterfs -o defer-entries-after=0 gluster-00-servers:/v";
 const UNCACHED: &str = "mount -t glusterfs -o attribute-timeout=0,entry-timeout=0 gluster-00-servers:/v";
 const REAL: &str = "glusterfs -s gluster-00-servers --volfile-id v --attribute-timeout=0 --entry-timeout=0 --direct-io-mode=enable";
 
@@ -62,10 +60,8 @@ fn unlink_races(servers: Implementation, mount: &str) -> anyhow::Result<u32> {
 
 fn unlink_has_one_winner() -> anyhow::Result<()> {
     println!("    both succeed with the original: {} times", unlink_races(GlusterFs, REAL)?);
-    for mount in [DEFAULT, DEFERRING] {
-        let doubles = unlink_races(Lockstep, mount)?;
-        ensure!(doubles == 0, "{mount}: both succeed {doubles} times");
-    }
+    let doubles = unlink_races(Lockstep, DEFAULT)?;
+    ensure!(doubles == 0, "both succeed {doubles} times");
     Ok(())
 }
 

@@ -86,17 +86,9 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("write-behind-is-visible", false, |_| check(Lockstep, "buffered_changes_are_visible")),
     scenario("write-behind-outlives-the-daemon", false, |_| check(Lockstep, "buffers_outlive_the_daemon")),
     scenario("write-behind-reports-errors", false, |_| check(Lockstep, "buffered_errors_are_reported")),
-    scenario("deferral-is-visible", false, |_| check(Lockstep, "deferred_changes_are_visible")),
-    scenario("deferral-predicts-attributes", false, |_| check(Lockstep, "deferred_attributes_are_exact")),
-    scenario("deferral-follows-a-walk", false, |_| check(Lockstep, "changes_of_a_walk_are_buffered")),
-    scenario("write-behind-shows-the-acl", false, |_| check(Lockstep, "buffered_chmod_shows_in_the_acl")),
-    scenario("deferral-saves-calls", false, |_| check(Lockstep, "new_files_take_one_call_per_replica")),
-    scenario("deferral-outlives-the-daemon", false, |_| {
-        check(Lockstep, "deferred_changes_outlive_the_daemon")
-    }),
-    scenario("deferral-outlives-the-bricks", false, |_| deferred_across_a_restart()),
-    scenario("deferral-reports-errors", false, |_| deferred_error()),
-    scenario("deferral-reports-a-full-disk", false, |_| deferred_on_a_full_disk()),
+    scenario("names-change-as-on-a-local-disk", false, |_| check(Lockstep, "names_change_like_local_ones")),
+    scenario("chmod-shows-in-the-acl", false, |_| check(Lockstep, "chmod_shows_in_the_acl")),
+    scenario("names-report-a-full-disk", false, |_| full_disk()),
 ];
 
 const CHECKS: &str = concat!(
@@ -106,7 +98,7 @@ const CHECKS: &str = concat!(
     include_str!("mounting/restarts.py"),
     include_str!("mounting/leases.py"),
     include_str!("mounting/write_behind.py"),
-    include_str!("mounting/deferral.py"),
+    include_str!("mounting/names.py"),
     include_str!("mounting/frozen.py"),
     include_str!("mounting/settings.py"),
     include_str!("mounting/administration.py"),
@@ -207,7 +199,7 @@ fn cleared_writer() -> anyhow::Result<()> {
     call(&pool, "stalled_writer_is_gone")
 }
 
-fn deferred_on_a_full_disk() -> anyhow::Result<()> {
+fn full_disk() -> anyhow::Result<()> {
     let pool = start_pool(&[Lockstep; 2])?;
     pool.run(0, "mkdir /srv/small && mount -t tmpfs -o size=400m small /srv/small")?;
     pool.run(
@@ -215,34 +207,6 @@ fn deferred_on_a_full_disk() -> anyhow::Result<()> {
         "gluster volume create small gluster-00-servers:/srv/small/b force && gluster volume start small",
     )?;
     call(&pool, "full_disk_is_reported")
-}
-
-fn pool_with_a_deferred_change() -> anyhow::Result<Pool> {
-    let pool = start_pool(&[Lockstep; 2])?;
-    call(&pool, "stop_with_deferred_changes")?;
-    pool.run(0, "! ls -d /srv/b?/d/late").context("the mkdir has not been deferred")?;
-    Ok(pool)
-}
-
-fn deferred_across_a_restart() -> anyhow::Result<()> {
-    let pool = pool_with_a_deferred_change()?;
-    for server in 0..2 {
-        pool.run(server, "kill -9 $(cat /var/run/gluster/vols/v/*-b?.pid)")?;
-    }
-    call(&pool, "continue_worker")?;
-    pool.run(0, "gluster volume start v force")?;
-    call(&pool, "deferred_change_has_arrived")
-}
-
-fn deferred_error() -> anyhow::Result<()> {
-    let pool = pool_with_a_deferred_change()?;
-    let chattr = |change: &str| {
-        (0..2).try_for_each(|server| pool.run(server, &format!("chattr {change} /srv/b?/d")).map(drop))
-    };
-    let checked = chattr("+i")
-        .and_then(|()| call(&pool, "continue_worker"))
-        .and_then(|()| call(&pool, "deferred_change_has_failed"));
-    chattr("-i").and(checked)
 }
 
 /// A mount of one subvolume must not take that subvolume's hash ranges for layouts with holes.

@@ -35,9 +35,9 @@ const UNTAR: &str = "set -e; tar -cf /run/linux.tar -C /usr/include linux; tar -
 fn output(servers: Implementation, client: Implementation, script: &str) -> anyhow::Result<String> {
     let pool = start_pool(&[servers; 2])?;
     match client {
-        Lockstep => drop(pool.run_at_client(
-            "mkdir /mnt/v; mount -t glusterfs -o defer-entries-after=0 gluster-00-servers:/v /mnt/v",
-        )?),
+        Lockstep => {
+            drop(pool.run_at_client("mkdir /mnt/v; mount -t glusterfs gluster-00-servers:/v /mnt/v")?)
+        }
         // In this pool mount(8) calls our helper, so start upstream's client directly.
         GlusterFs => {
             drop(pool.run_at_client("mkdir /mnt/v; glusterfs -s gluster-00-servers --volfile-id v /mnt/v")?)

@@ -12,7 +12,7 @@ use gluster_format::write_delegation::{DELEGATIONS_MAX, GRACE_MIN, RESTART_GRACE
 use uuid::Uuid;
 
 use super::recalls::PendingRecall;
-use super::{Holder, LEASES_MAX, LeaseTable};
+use super::{Holder, LeaseTable};
 use crate::client::ClientId;
 use crate::incoming::ParkedCall;
 
@@ -87,30 +87,13 @@ impl LeaseTable {
         is_granted.then_some(*mount)
     }
 
-    /// Makes a mount the writer of a gfid that it has just generated. Returns false if that is not possible.
-    pub fn claim(&mut self, client: ClientId, gfid: Gfid, is_recalled: bool) -> bool {
-        let Some(&mount) = self.mounts.get(&client) else {
-            // The mount has a newer connection.
-            return true;
-        };
-        let is_greedy = self.writers.len() >= DELEGATIONS_MAX
-            && self.writers.values().filter(|it| it.client == client).count() >= 2 * DELEGATIONS_MAX;
-        let leases = self.usage.get(&client).map_or(0, |usage| usage.leases);
-        if is_greedy || leases >= 2 * LEASES_MAX || self.holders.contains_key(&gfid) {
-            return false;
-        }
-        self.install(Writer::new(client, mount), gfid, false);
-        if is_recalled || leases >= LEASES_MAX || self.now < self.writers_refused_until {
-            self.recall_from_all(gfid);
-        }
-        true
-    }
-
-    fn install(&mut self, writer: Writer, gfid: Gfid, is_recalled: bool) {
+    /// Restores a delegation for a mount that reclaims it. It counts as recalled.
+    fn install(&mut self, writer: Writer, gfid: Gfid) {
         let client = writer.client;
         self.writers.insert(gfid, writer);
-        self.holders.insert(gfid, vec![Holder { is_delegate: true, is_recalled, ..Holder::new(client) }]);
-        self.recalls.extend(is_recalled.then_some(((client, gfid), PendingRecall::new(self.now))));
+        self.holders
+            .insert(gfid, vec![Holder { is_delegate: true, is_recalled: true, ..Holder::new(client) }]);
+        self.recalls.insert((client, gfid), PendingRecall::new(self.now));
         let usage = self.usage.entry(client).or_default();
         usage.leases += 1;
         usage.contact.note_call(self.now);
@@ -258,7 +241,7 @@ impl LeaseTable {
         let may_reclaim = self.awaited.remove(&mount) || !earlier.is_empty();
         for (gfid, writer) in earlier {
             if wanted.contains(&gfid) {
-                self.install(Writer::new(client, mount), gfid, true);
+                self.install(Writer::new(client, mount), gfid);
                 reclaimed.push(gfid);
             } else {
                 parked.extend(self.return_lease(writer.client, gfid));
@@ -266,7 +249,7 @@ impl LeaseTable {
         }
         for gfid in wanted.iter().filter(|_| may_reclaim).take(DELEGATIONS_MAX) {
             if !self.holders.contains_key(gfid) && is_unlocked(gfid) {
-                self.install(Writer::new(client, mount), *gfid, true);
+                self.install(Writer::new(client, mount), *gfid);
                 reclaimed.push(*gfid);
             }
         }
@@ -362,15 +345,6 @@ mod tests {
             assert_eq!(table.attach_mount(SUCCESSOR, mount, &[ROOT], |_| true).0.len(), reclaimed);
             assert_eq!(table.is_recovering(), waits);
         }
-    }
-
-    #[test]
-    fn claims_are_limited_and_take_no_other_lease() {
-        let mut table = delegated();
-        table.attach_mount(READER, 8, &[], |_| true);
-        assert!(!table.claim(READER, ROOT, false));
-        let claimed = (2u128..).take_while(|number| table.claim(READER, number.to_be_bytes(), false));
-        assert_eq!(claimed.count(), 2 * DELEGATIONS_MAX);
     }
 
     #[test]

@@ -56,7 +56,7 @@ def appender(path):
 
 def stopped_writer():
     """With a ping timeout of 10 s, others read after that time. Their changes wait, and nothing is lost."""
-    a, b = mount('a', 'defer-entries'), mount('b')
+    a, b = mount('a'), mount('b')
     fd = appender(a / 'f')
     def use():
         assert 10 < seconds_of((b / 'f').read_text) < 40
@@ -69,7 +69,7 @@ def stopped_writer():
     assert (b / 'f').read_text() == 'sent buffered other' and 'no connection' not in log(a), log(a)
 
 def stall_a_writer():
-    a, b = mount('a', 'defer-entries'), mount('b')
+    a, b = mount('a'), mount('b')
     def hold():
         fd = appender(a / 'f')
         os.kill(worker, signal.SIGSTOP)

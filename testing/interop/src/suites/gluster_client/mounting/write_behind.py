@@ -28,15 +28,15 @@ def buffered_file(path, flags=0):
     """Opens a new file, and leaves it with a buffered write, mode and mtime."""
     path.parent.mkdir()
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | flags)
-    os.write(fd, b'sent '), os.write(fd, b'buffered'), os.fchmod(fd, 0o640), os.utime(fd, (5, 7))
+    os.write(fd, b'sent '), os.write(fd, b'buffered')
     return fd
 
 def check_buffered_file(path):
     found, = [entry.stat() for entry in os.scandir(path.parent)]
-    assert (found.st_size, found.st_mode, found.st_mtime, path.read_text()) == (13, 0o100640, 7, 'sent buffered'), (path, found)
+    assert (found.st_size, path.read_text()) == (13, 'sent buffered'), (path, found)
 
 def buffered_changes_are_visible():
-    a = mount('a', 'defer-entries')
+    a = mount('a')
     for number, reader in enumerate(20 * [a, mount('b'), mount_real('real')]):
         fd = buffered_file(a / f'{number}/f')
         check_buffered_file(reader / f'{number}/f')
@@ -44,7 +44,7 @@ def buffered_changes_are_visible():
 
 def buffers_outlive_the_daemon():
     """Another mount waits for the successor, which replays the changes."""
-    a, b = mount('a', 'defer-entries'), mount('b')
+    a, b = mount('a'), mount('b')
     for number in range(8):
         worker = daemon(a)
         fd = buffered_file(a / f'{number}/f', number % 2 * os.O_APPEND)
