@@ -122,7 +122,7 @@ impl Device {
         self.state
     }
 
-    /// Records the outcome of a state change. Only `Transitions::apply` can call this, because it performs
+    /// Records the outcome of a state change. Only `Resource::apply_state_change` can call this, because it performs
     /// the side effects that every change requires.
     pub fn enter_state(&mut self, state: State, _permit: TransitionPermit) {
         self.state = state;

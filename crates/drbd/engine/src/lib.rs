@@ -10,15 +10,15 @@
 //! # Layout
 //!
 //! The directories are subjects: `connection`, `request`, `resync`, `verify`, `metadata`, `state` and `admin`.
-//! Each has two kinds of module:
+//! Each has three kinds of module:
 //!
 //! - A *part* defines a piece of state, such as `Sockets`, `AppRequests` or `SuperblockSync`. Its fields are
-//!   private, its documentation states its invariants, and it does not know the jobs.
-//! - A *job*, such as `Writer`, `Resyncer` or `Transitions`, handles events by combining the parts that it borrows.
-//!   The module `jobs` declares which state each job sees and which other jobs it may call.
+//!   private, its documentation states its invariants, and it does not know its callers.
+//! - A *job*, such as `Reader`, `Resyncer` or `MetadataWriter`, borrows only the parts that it uses. It cannot lose the
+//!   connection, drop a disk or change a state, and leaves that to its caller.
+//! - Methods of [`Resource`] do whatever can have those effects, which in turn can continue any other work.
 //!
-//! [`Resource`] owns the parts, and hands each event to a job. With debug assertions it then has each part
-//! check its invariants.
+//! [`Resource`] owns the parts. With debug assertions it has each one check its invariants after every event.
 
 #![forbid(unsafe_code)]
 
@@ -29,7 +29,6 @@ mod device;
 mod devices;
 pub mod event;
 pub mod handlers;
-mod jobs;
 mod metadata;
 mod request;
 mod resource;

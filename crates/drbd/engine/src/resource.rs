@@ -104,39 +104,35 @@ impl Resource {
         self.ctx.now = now;
         self.ctx.out = std::mem::take(out);
         match event {
-            Event::Submit { volume, request, op, payload } => {
-                self.submitter().submit(volume, request, op, payload)
-            }
-            Event::IoDone { tag, outcome } => self.completions().io_done(tag, outcome),
-            Event::Inspected { tag, result } => self.completions().inspected(tag, result),
-            Event::Opened { socket, outgoing } => self.connector().socket_opened(socket, outgoing),
-            Event::DialFailed => self.connector().dial_failed(),
+            Event::Submit { volume, request, op, payload } => self.submit(volume, request, op, payload),
+            Event::IoDone { tag, outcome } => self.io_done(tag, outcome),
+            Event::Inspected { tag, result } => self.inspected(tag, result),
+            Event::Opened { socket, outgoing } => self.socket_opened(socket, outgoing),
+            Event::DialFailed => self.dial_failed(),
             Event::Received { socket, volume, packet, payload } => {
-                self.receiver().packet_received(socket, volume, packet, payload);
+                self.packet_received(socket, volume, packet, payload);
             }
             Event::DigestMismatch { socket, volume, packet, bytes } => {
-                self.teardown().digest_mismatch(socket, volume, &packet, bytes);
+                self.digest_mismatch(socket, volume, &packet, bytes);
             }
-            Event::Malformed { socket, why } => self.teardown().malformed_packet(socket, &why),
-            Event::Closed { socket } => self.teardown().socket_closed(socket),
-            Event::DiskMeasured { volume, sizes } => self.resizer().disk_measured(volume, sizes),
+            Event::Malformed { socket, why } => self.malformed_packet(socket, &why),
+            Event::Closed { socket } => self.socket_closed(socket),
+            Event::DiskMeasured { volume, sizes } => self.disk_measured(volume, sizes),
             Event::Admin { ticket, command } => {
                 if self.devices.is_exchanging_state(&self.connection) && command.waits_for_state_exchange() {
                     self.delayed.push_back((ticket, command));
                 } else {
-                    self.commands().run(ticket, command);
+                    self.run_command(ticket, command);
                 }
             }
             Event::WriteLease { until } => {
-                self.fencer().note_write_lease(WriteLease { until });
+                self.note_write_lease(WriteLease { until });
                 self.suspension.set_lease(WriteLease { until });
             }
-            Event::PeerFenced => self.teardown().peer_fenced(),
-            Event::ResyncWaits { volume, waits } => {
-                self.resync_commands().set_resync_dependency_pause(volume, waits)
-            }
-            Event::SendBlocked { socket, waits } => self.timeouts().send_blocked(socket, waits),
-            Event::HandlerExited { run, status } => self.completions().handler_exited(run, status),
+            Event::PeerFenced => self.peer_fenced(),
+            Event::ResyncWaits { volume, waits } => self.set_resync_dependency_pause(volume, waits),
+            Event::SendBlocked { socket, waits } => self.send_blocked(socket, waits),
+            Event::HandlerExited { run, status } => self.handler_exited(run, status),
             Event::Timeout => {}
         }
         self.run_pending_work();
@@ -148,47 +144,47 @@ impl Resource {
 
     /// Runs after every event: starts all work that the event has unblocked or whose time has come.
     fn run_pending_work(&mut self) {
-        self.roles().retry_promotion_if_due();
-        self.timeouts().run_due();
-        self.fencer().end_restart_grace_if_due();
-        self.suspender().thaw_if_due();
-        self.suspender().apply_suspended_io_policy();
+        self.retry_promotion_if_due();
+        self.run_due_timeouts();
+        self.end_restart_grace_if_due();
+        self.thaw_if_due();
+        self.apply_suspended_io_policy();
         self.run_delayed_commands();
         let volumes = self.devices.volumes();
         for &volume in &volumes {
-            self.resizer().resize_if_drained(volume);
+            self.resize_if_drained(volume);
         }
-        self.receiver().process_deferred_packets();
+        self.process_deferred_packets();
         for &volume in &volumes {
-            self.writer().complete_withheld(volume);
-            self.writer().resume_parked_writes(volume);
-            self.submitter().start_queued_requests(volume);
-            self.activity_log_writer().write_if_due(volume);
-            self.resync_starter().exchange_bitmap_if_due(volume);
-            self.peer_writer().resume_conflicting_writes(volume);
-            self.peer_reader().resume_throttled_reads(volume);
-            self.volume_jobs().resync(volume, |resync| resync.request_blocks());
+            self.complete_withheld(volume);
+            self.resume_parked_writes(volume);
+            self.start_queued_requests(volume);
+            self.write_activity_log_if_due(volume);
+            self.exchange_bitmap_if_due(volume);
+            self.resume_conflicting_writes(volume);
+            self.resume_throttled_reads(volume);
+            self.step_resync(volume, |resync| resync.request_blocks());
             let is_detaching = self.waiters.is_detaching(&self.connection, volume);
-            self.volume_jobs().resync(volume, |resync| resync.finish_if_done(is_detaching));
-            self.volume_jobs().verify(volume, |verify| verify.request_digests());
-            self.volume_jobs().verify(volume, |verify| verify.finish_if_done());
-            self.congestion().catch_up_if_due(volume);
-            self.disk_failures().check_disk_timeout(volume);
-            self.disk_failures().probe_if_due(volume);
+            self.step_resync(volume, |resync| resync.finish_if_done(is_detaching));
+            self.step_verify(volume, |verify| verify.request_digests());
+            self.step_verify(volume, |verify| verify.finish_if_done());
+            self.catch_up_if_due(volume);
+            self.check_disk_timeout(volume);
+            self.probe_disk_if_due(volume);
             self.devices[volume].report_resync_activity(&mut self.ctx);
         }
         self.flusher().close_idle_epoch();
         self.epoch_flusher().acknowledge_epochs();
         for &volume in &volumes {
-            self.writer().complete_held_writes(volume);
+            self.complete_held_writes(volume);
             self.epoch_flusher().issue_final_flush(volume);
         }
-        self.connector().negotiate(|negotiator| negotiator.start_handshake_if_ready());
-        self.roles().finish_demotion();
+        self.negotiate(|negotiator| negotiator.start_handshake_if_ready());
+        self.finish_demotion();
         for &volume in &volumes {
             self.metadata_writer().write_superblock(volume);
         }
-        self.completions().run_durable_waiters();
+        self.run_durable_waiters();
     }
 
     /// Runs the commands that waited for the initial state exchange, once it is complete.
@@ -196,7 +192,7 @@ impl Resource {
         while !self.devices.is_exchanging_state(&self.connection)
             && let Some((ticket, command)) = self.delayed.pop_front()
         {
-            self.commands().run(ticket, command);
+            self.run_command(ticket, command);
         }
     }
 }

@@ -5,9 +5,9 @@ use units::SectorRange;
 
 use crate::event::{Action, Payload, Tag};
 use crate::handlers::Handler;
-use crate::jobs::VolumeJobs;
 use crate::request::peer_requests::ReadKind;
 use crate::request::range_locks::LockOwner;
+use crate::resource::Resource;
 use crate::resync::run::Resyncer;
 use crate::state::State;
 use crate::verify::run::Verifier;
@@ -33,14 +33,14 @@ pub(crate) enum FollowUp {
     ProtocolError(&'static str),
 }
 
-impl VolumeJobs<'_> {
+impl Resource {
     /// Runs one step of a volume's resync.
-    pub(crate) fn resync<R>(&mut self, volume: u16, step: impl FnOnce(&mut Resyncer<'_>) -> R) -> R {
+    pub(crate) fn step_resync<R>(&mut self, volume: u16, step: impl FnOnce(&mut Resyncer<'_>) -> R) -> R {
         let device = &mut self.devices[volume];
         let mut then = Vec::new();
         let result = step(&mut Resyncer {
-            ctx: self.ctx,
-            connection: self.connection,
+            ctx: &mut self.ctx,
+            connection: &mut self.connection,
             device,
             volume,
             then: &mut then,
@@ -50,12 +50,12 @@ impl VolumeJobs<'_> {
     }
 
     /// Runs one step of a volume's online verify.
-    pub(crate) fn verify<R>(&mut self, volume: u16, step: impl FnOnce(&mut Verifier<'_>) -> R) -> R {
+    pub(crate) fn step_verify<R>(&mut self, volume: u16, step: impl FnOnce(&mut Verifier<'_>) -> R) -> R {
         let device = &mut self.devices[volume];
         let mut then = Vec::new();
         let result = step(&mut Verifier {
-            ctx: self.ctx,
-            connection: self.connection,
+            ctx: &mut self.ctx,
+            connection: &mut self.connection,
             device,
             volume,
             then: &mut then,
@@ -68,21 +68,21 @@ impl VolumeJobs<'_> {
         for step in steps {
             match step {
                 FollowUp::Release(payload) => self.ctx.out.push(Action::Release { payload }),
-                FollowUp::Unlock(range) => self.locks().unlock(volume, range),
-                FollowUp::ReleaseGate(range) => self.locks().release_gate(volume, range),
-                FollowUp::LockAcquired(owner) => self.locks().lock_acquired(volume, owner),
-                FollowUp::GateAcquired(tag) => self.locks().gate_acquired(volume, tag),
+                FollowUp::Unlock(range) => self.unlock_range(volume, range),
+                FollowUp::ReleaseGate(range) => self.release_gate(volume, range),
+                FollowUp::LockAcquired(owner) => self.lock_acquired(volume, owner),
+                FollowUp::GateAcquired(tag) => self.gate_acquired(volume, tag),
                 FollowUp::ReadForVerify(request) => {
-                    self.peer_reader().peer_read_received(volume, request, ReadKind::Verify)
+                    self.peer_read_received(volume, request, ReadKind::Verify)
                 }
-                FollowUp::FinishVerify => self.verify(volume, |verify| verify.finish()),
-                FollowUp::Transition(next) => self.transitions().apply(volume, next),
+                FollowUp::FinishVerify => self.step_verify(volume, |verify| verify.finish()),
+                FollowUp::Transition(next) => self.apply_state_change(volume, next),
                 FollowUp::CallHandler(handler) => self.handler_runner().call(handler, volume),
-                FollowUp::UnfenceIfInSync => self.fencer().unfence_if_in_sync(volume),
-                FollowUp::DataIoFailed(range) => self.disk_failures().data_io_failed(volume, range),
-                FollowUp::VerifyReadFailed(range) => self.disk_failures().verify_read_failed(volume, range),
-                FollowUp::DiskFailed => self.disk_failures().disk_failed(volume),
-                FollowUp::ProtocolError(why) => self.teardown().protocol_error(why),
+                FollowUp::UnfenceIfInSync => self.unfence_if_in_sync(volume),
+                FollowUp::DataIoFailed(range) => self.data_io_failed(volume, range),
+                FollowUp::VerifyReadFailed(range) => self.verify_read_failed(volume, range),
+                FollowUp::DiskFailed => self.disk_failed(volume),
+                FollowUp::ProtocolError(why) => self.protocol_error(why),
             }
         }
     }

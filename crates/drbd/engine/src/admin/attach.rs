@@ -11,13 +11,13 @@ use crate::admin::fencing::DONT_CARE;
 use crate::admin::refusal::refused;
 use crate::device::Device;
 use crate::event::{CommandId, FoundDisk, MetaBlock, MetaStep};
-use crate::jobs::Attacher;
 use crate::metadata::activity_log::ActivityLog;
 use crate::metadata::disk::{Backing, Disk};
 use crate::metadata::generations::descends_from;
 use crate::metadata::sizes::new_size;
 use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
+use crate::resource::Resource;
 use crate::state::State;
 use crate::state::sync_handshake::Mismatch;
 
@@ -109,7 +109,7 @@ impl Device {
     }
 }
 
-impl Attacher<'_> {
+impl Resource {
     /// Attaches a disk whose metadata the driver has read.
     pub(super) fn attach(&mut self, ticket: CommandId, volume: u16, found: FoundDisk, options: DiskOptions) {
         let connected = self.connection.state() >= C::Connected;
@@ -197,7 +197,7 @@ impl Attacher<'_> {
         device.disk =
             Some(Disk::new(backing, superblock, bitmap, activity_log, options, crashed_primary, decided));
         device.attach_mismatch = None;
-        device.warn_if_blocks_grew(self.ctx, block_bytes);
+        device.warn_if_blocks_grew(&mut self.ctx, block_bytes);
         device.set_fences(device.fencing() != DONT_CARE);
         let role = device.state().role;
         if let Some(disk) = &mut device.disk {
@@ -211,7 +211,7 @@ impl Attacher<'_> {
         }
         let minor = device.minor();
         let state = device.state();
-        self.transitions().apply(volume, State { disk: D::Attaching, ..state });
+        self.apply_state_change(volume, State { disk: D::Attaching, ..state });
         if marked_kib != 0 {
             self.ctx.info(format_args!(
                 "drbd{minor}: Marked additional {marked_kib} KB as out-of-sync based on AL."
@@ -227,7 +227,7 @@ impl Attacher<'_> {
             DiskOpKind::FreshActivityLog,
             vec![MetaStep::Flush, MetaStep::Write(blocks), MetaStep::Flush],
         );
-        self.resizer().set_size(volume, size);
+        self.set_size(volume, size);
         let state = self.devices[volume].state();
         let device = &mut self.devices[volume];
         device.uuid_exchange.disk_attached();
@@ -236,7 +236,7 @@ impl Attacher<'_> {
         } else {
             State { disk: decided, pdsk, ..state }
         };
-        self.transitions().apply(volume, next);
+        self.apply_state_change(volume, next);
         self.uuid_rotator().new_uuid_if_disconnected(volume);
         self.metadata_writer().when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }

@@ -10,51 +10,45 @@ use crate::admin::refusal::refused;
 use crate::admin::role_change::Promotion;
 use crate::connection::state::NetConfig;
 use crate::event::{AdminCommand, CommandId, Level};
-use crate::jobs::Commands;
+use crate::resource::Resource;
 use crate::verify::commands::verify_error;
 
-impl Commands<'_> {
+impl Resource {
     /// Checks the preconditions of the commands that cannot be undone. Any other command passes.
-    fn check(&mut self, command: &AdminCommand) -> Result<(), Refusal> {
+    fn check_command(&mut self, command: &AdminCommand) -> Result<(), Refusal> {
         match *command {
-            AdminCommand::Detach { volume } => self.detacher().check_giving_up(volume),
-            AdminCommand::Primary { volume, force } => self.roles().check_promotion(volume, force),
-            AdminCommand::Invalidate { volume } => {
-                self.resync_commands().invalidated_state(volume, C::StartingSyncT).map(drop)
-            }
+            AdminCommand::Detach { volume } => self.check_giving_up(volume),
+            AdminCommand::Primary { volume, force } => self.check_promotion(volume, force),
+            AdminCommand::Invalidate { volume } => self.invalidated_state(volume, C::StartingSyncT).map(drop),
             AdminCommand::InvalidateRemote { volume } => {
-                self.resync_commands().invalidated_state(volume, C::StartingSyncS).map(drop)
+                self.invalidated_state(volume, C::StartingSyncS).map(drop)
             }
             AdminCommand::Verify { volume, .. } => {
-                let error_code = verify_error(self.connection, self.devices[volume].state(), C::VerifyS);
+                let error_code = verify_error(&self.connection, self.devices[volume].state(), C::VerifyS);
                 error_code.map_or(Ok(()), |error_code| Err(refused(error_code)))
             }
             _ => Ok(()),
         }
     }
 
-    pub(crate) fn run(&mut self, ticket: CommandId, command: AdminCommand) {
+    pub(crate) fn run_command(&mut self, ticket: CommandId, command: AdminCommand) {
         if command.volume().is_some_and(|volume| !self.devices.contains(volume)) {
             // The volume was removed while the command waited.
             return self.ctx.reply(ticket, Err(refused(code::MINOR_INVALID)));
         }
         match command {
-            AdminCommand::Attach { volume, disk, options } => {
-                self.attacher().attach(ticket, volume, *disk, options)
-            }
+            AdminCommand::Attach { volume, disk, options } => self.attach(ticket, volume, *disk, options),
             AdminCommand::AttachOutcome { volume } => {
                 self.ctx.reply(ticket, self.devices[volume].attach_outcome().map(|()| Vec::new()))
             }
             AdminCommand::Check(command) => {
-                let outcome = self.check(&command);
+                let outcome = self.check_command(&command);
                 self.ctx.reply(ticket, outcome.map(|()| Vec::new()));
             }
-            AdminCommand::Detach { volume } => self.detacher().give_up_disk(ticket, volume),
-            AdminCommand::DetachForDown { volume } => self.detacher().detach(ticket, volume),
-            AdminCommand::ForceDetach { volume } => self.detacher().force_detach(ticket, volume),
-            AdminCommand::Resize { volume, resize_params } => {
-                self.resizer().resize(ticket, volume, resize_params)
-            }
+            AdminCommand::Detach { volume } => self.give_up_disk(ticket, volume),
+            AdminCommand::DetachForDown { volume } => self.detach(ticket, volume),
+            AdminCommand::ForceDetach { volume } => self.force_detach(ticket, volume),
+            AdminCommand::Resize { volume, resize_params } => self.resize(ticket, volume, resize_params),
             AdminCommand::ResizeOutcome { volume, former_sectors } => {
                 let outcome =
                     self.devices[volume].resize_outcome(self.connection.incarnation(), former_sectors);
@@ -93,33 +87,27 @@ impl Commands<'_> {
                     self.ctx.log(Level::Warning, text);
                 }
                 self.connection.configure(NetConfig { local, peer, options, params: connect_params });
-                self.connector().start_connecting(true);
+                self.start_connecting(true);
                 self.ctx.reply(ticket, Ok(Vec::new()));
             }
-            AdminCommand::NetOptions(options) => self.net_settings().change_net_options(ticket, options),
-            AdminCommand::SuspendIo => self.suspender().suspend_io(ticket),
-            AdminCommand::FailSuspendedIo => self.suspender().fail_suspended_io(ticket),
-            AdminCommand::ResumeIo { volume } => self.suspender().resume_io(ticket, volume),
-            AdminCommand::Outdate { volume } => self.fencer().outdate(ticket, volume),
-            AdminCommand::Disconnect { force } => self.disconnector().disconnect(ticket, force),
+            AdminCommand::NetOptions(options) => self.change_net_options(ticket, options),
+            AdminCommand::SuspendIo => self.suspend_io(ticket),
+            AdminCommand::FailSuspendedIo => self.fail_suspended_io(ticket),
+            AdminCommand::ResumeIo { volume } => self.resume_io(ticket, volume),
+            AdminCommand::Outdate { volume } => self.outdate(ticket, volume),
+            AdminCommand::Disconnect { force } => self.disconnect(ticket, force),
             AdminCommand::Primary { volume, force } => {
-                self.roles().promote(Promotion { ticket, volume, force, is_retry: false })
+                self.promote(Promotion { ticket, volume, force, is_retry: false })
             }
-            AdminCommand::Secondary { volume } => self.roles().demote(ticket, volume),
-            AdminCommand::PauseSync { volume, paused } => {
-                self.resync_commands().pause_sync(ticket, volume, paused)
-            }
-            AdminCommand::Invalidate { volume } => {
-                self.resync_commands().invalidate(ticket, volume, C::StartingSyncT)
-            }
-            AdminCommand::InvalidateRemote { volume } => {
-                self.resync_commands().invalidate(ticket, volume, C::StartingSyncS)
-            }
+            AdminCommand::Secondary { volume } => self.demote(ticket, volume),
+            AdminCommand::PauseSync { volume, paused } => self.pause_sync(ticket, volume, paused),
+            AdminCommand::Invalidate { volume } => self.invalidate(ticket, volume, C::StartingSyncT),
+            AdminCommand::InvalidateRemote { volume } => self.invalidate(ticket, volume, C::StartingSyncS),
             AdminCommand::Verify { volume, start_sector, stop_sector } => {
-                self.verify_commands().start(ticket, volume, start_sector, stop_sector);
+                self.start_verify(ticket, volume, start_sector, stop_sector);
             }
             AdminCommand::NewCurrentUuid { volume, clear_bitmap } => {
-                self.resync_commands().new_current_uuid(ticket, volume, clear_bitmap);
+                self.new_current_uuid(ticket, volume, clear_bitmap);
             }
         }
     }

@@ -12,9 +12,9 @@ use drbd_format::wire::{Packet, StateWord};
 
 use crate::admin::refusal::refused;
 use crate::event::CommandId;
-use crate::jobs::Detacher;
 use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
+use crate::resource::Resource;
 use crate::state::State;
 use crate::state::pending_change::PendingStateChange;
 
@@ -24,7 +24,7 @@ const DISK_SHIFT: u32 = 9;
 /// The mask of a disk state, before shifting.
 const DISK_MASK: u32 = 15;
 
-impl Detacher<'_> {
+impl Resource {
     /// Detaches a disk that may never return.
     pub(super) fn give_up_disk(&mut self, ticket: CommandId, volume: u16) {
         match self.check_giving_up(volume) {
@@ -66,13 +66,13 @@ impl Detacher<'_> {
         self.connection.pending_change = Some(PendingStateChange::Detach { ticket, volume });
         let mask = StateWord(DISK_MASK << DISK_SHIFT);
         let val = StateWord(u32::from(D::Failed.0) << DISK_SHIFT);
-        self.connection.send(self.ctx, volume, Packet::StateChgReq { mask, val }, None);
+        self.connection.send(&mut self.ctx, volume, Packet::StateChgReq { mask, val }, None);
     }
 
     fn check_detach(&self, volume: u16) -> Result<(), i32> {
         let os = self.devices[volume].state();
         let next = State::sanitized(State { disk: D::Diskless, ..os });
-        os.check(next, self.devices.primaries(self.connection), self.connection.is_exchanging_state())
+        os.check(next, self.devices.primaries(&self.connection), self.connection.is_exchanging_state())
     }
 
     /// Continues a detach after the peer's reply. A lost connection counts as consent.
@@ -106,15 +106,15 @@ impl Detacher<'_> {
 
     /// Detaches the disk, once its final metadata is durable.
     pub(crate) fn finish_detach(&mut self, ticket: CommandId, volume: u16) {
-        self.disk_failures().drop_disk(volume);
+        self.drop_disk(volume);
         self.ctx.reply(ticket, Ok(Vec::new()));
     }
 
     /// `detach --force`: detaches at once, even the last UpToDate disk, and fails the operations that are
     /// pending on it.
     pub(super) fn force_detach(&mut self, ticket: CommandId, volume: u16) {
-        self.disk_failures().drop_disk(volume);
-        self.disk_failures().abort_disk_io(volume);
+        self.drop_disk(volume);
+        self.abort_disk_io(volume);
         self.ctx.reply(ticket, Ok(Vec::new()));
     }
 }

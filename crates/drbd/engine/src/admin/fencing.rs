@@ -15,8 +15,8 @@ use crate::device::Device;
 use crate::devices::Devices;
 use crate::event::{CommandId, Level};
 use crate::handlers::Handler;
-use crate::jobs::Fencer;
 use crate::metadata::waiters::OnDurable;
+use crate::resource::Resource;
 use crate::state::State;
 use crate::time::Instant;
 
@@ -68,7 +68,7 @@ impl Fencing {
     }
 }
 
-impl Fencer<'_> {
+impl Resource {
     /// Returns the strictest `fencing` policy among the volumes whose disk is Consistent or better, or `None`
     /// if there is no such volume.
     fn highest_fencing(&self) -> Option<u32> {
@@ -91,7 +91,7 @@ impl Fencer<'_> {
             None => {
                 if self.suspension.reasons().fencing {
                     self.ctx.log(Level::Warning, "Not fencing peer, I'm not even Consistent myself.");
-                    self.suspender().cancel_fencing();
+                    self.cancel_fencing();
                 }
             }
             Some(DONT_CARE) => {}
@@ -131,7 +131,7 @@ impl Fencer<'_> {
         let is_fenced = self.apply_fence_status(status, connect_count);
         if let FenceReason::Promotion(promotion) = reason {
             self.fencing.is_for_promotion = false;
-            self.roles().promote_after_fencing(
+            self.promote_after_fencing(
                 promotion,
                 if is_fenced { FenceResult::Outdated } else { FenceResult::Failed },
             );
@@ -186,7 +186,7 @@ impl Fencer<'_> {
 
     /// Applies `change` to all volumes, or to none if it is invalid for any of them.
     fn change_all_volumes(&mut self, change: fn(State) -> State) {
-        let primaries = self.devices.primaries(self.connection);
+        let primaries = self.devices.primaries(&self.connection);
         let wanted: Vec<_> = self
             .devices
             .iter()
@@ -198,7 +198,7 @@ impl Fencer<'_> {
             return self.ctx.log(Level::Error, text);
         }
         for (volume, _, ns) in wanted {
-            self.transitions().apply(volume, ns);
+            self.apply_state_change(volume, ns);
         }
     }
 
@@ -223,11 +223,11 @@ impl Fencer<'_> {
         }
         let ns = State::sanitized(State { disk: D::Outdated, ..os });
         if ns != os {
-            let primaries = self.devices.primaries(self.connection);
+            let primaries = self.devices.primaries(&self.connection);
             if let Err(error_code) = os.check(ns, primaries, self.connection.is_exchanging_state()) {
                 return self.ctx.reply(ticket, Err(refused(error_code)));
             }
-            self.transitions().apply(volume, ns);
+            self.apply_state_change(volume, ns);
         }
         self.metadata_writer().when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }

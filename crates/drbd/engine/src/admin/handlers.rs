@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::devices::Devices;
 use crate::event::{Action, Level};
 use crate::handlers::{Handler, HandlerCall, HandlerRun, Subject};
+use crate::resource::Resource;
 
 /// The kernel's default `usermode_helper`. Used only to reproduce its log messages.
 const HELPER: &str = "/sbin/drbdadm";
@@ -18,6 +19,13 @@ pub(crate) struct HandlerRunner<'a> {
     pub devices: &'a Devices,
     pub connection: &'a Connection,
     pub handlers: &'a mut Handlers,
+}
+
+impl Resource {
+    pub(crate) fn handler_runner(&mut self) -> HandlerRunner<'_> {
+        let Self { ctx, devices, connection, handlers, .. } = self;
+        HandlerRunner { ctx, devices, connection, handlers }
+    }
 }
 
 impl HandlerRunner<'_> {

@@ -13,7 +13,7 @@ use crate::admin::refusal::refused;
 use crate::connection::congestion::BLOCK;
 use crate::connection::negotiate::protocol_packet;
 use crate::event::{CommandId, Level};
-use crate::jobs::NetSettings;
+use crate::resource::Resource;
 
 /// The first protocol version with `P_PROTOCOL_UPDATE`.
 const PROTOCOL_UPDATE: u32 = 100;
@@ -42,7 +42,7 @@ pub(crate) fn validation_error(options: &NetOptions) -> Option<i32> {
     (!hmac.is_empty() && CramHmac::by_name(hmac).is_none()).then_some(code::AUTH_ALG)
 }
 
-impl NetSettings<'_> {
+impl Resource {
     /// Handles the `net-options` command, which replaces all options of a configured connection.
     pub(super) fn change_net_options(&mut self, ticket: CommandId, options: NetOptions) {
         let Some(old) = self.connection.configuration().map(|c| c.options.clone()) else {
@@ -92,7 +92,7 @@ impl NetSettings<'_> {
         let options = configuration.options.clone();
         if self.connection.agreed().protocol >= PROTOCOL_UPDATE {
             let packet = protocol_packet(&options, configuration.params);
-            self.connection.send(self.ctx, 0, Packet::ProtocolUpdate(packet), None);
+            self.connection.send(&mut self.ctx, 0, Packet::ProtocolUpdate(packet), None);
             if options.data_integrity_alg != old.data_integrity_alg {
                 self.change_sent_integrity();
             }
@@ -120,14 +120,14 @@ impl NetSettings<'_> {
             if conn == C::WFReportParams {
                 let text = format!("Different {what} settings. me=\"{ours}\" peer=\"{theirs}\"");
                 self.ctx.log(Level::Error, text);
-                return self.teardown().go_standalone();
+                return self.go_standalone();
             }
             if theirs.is_empty() {
                 continue;
             }
             if Digest::by_name(theirs).is_none() {
                 self.ctx.log(Level::Error, format_args!("Can not allocate \"{theirs}\" as {what}"));
-                return self.teardown().go_standalone();
+                return self.go_standalone();
             }
             self.connection.change_options(|options| {
                 let own = if what == "verify-alg" { &mut options.verify_alg } else { &mut options.csums_alg };
@@ -141,6 +141,6 @@ impl NetSettings<'_> {
     /// peer.
     fn change_sent_integrity(&mut self) {
         let sent = Digest::by_name(&self.connection.options().data_integrity_alg);
-        self.connection.codec.change_sent_digest(self.ctx, sent);
+        self.connection.codec.change_sent_digest(&mut self.ctx, sent);
     }
 }

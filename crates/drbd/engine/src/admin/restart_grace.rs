@@ -10,13 +10,13 @@ use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::Features;
 
 use crate::admin::fencing::DONT_CARE;
-use crate::jobs::Fencer;
+use crate::resource::Resource;
 use crate::state::suspended::WriteLease;
 
 /// The default `ping-int`: a peer that has closed its sockets is fenced no later than an idle one that went silent.
 const RESTART_GRACE: Duration = Duration::from_secs(10);
 
-impl Fencer<'_> {
+impl Resource {
     /// Suspends I/O and delays `fence-peer`, if the connection is ending because another Primary has closed it.
     pub(crate) fn begin_restart_grace(&mut self, why: C) {
         let are_both_primary =
@@ -32,7 +32,7 @@ impl Fencer<'_> {
                 "the other Primary has closed the connection; waiting {seconds} s for it"
             ));
             self.fencing.restart_grace_until = Some(self.ctx.now + RESTART_GRACE);
-            self.suspender().suspend_for_fencing();
+            self.suspend_for_fencing();
         }
     }
 
@@ -48,13 +48,15 @@ impl Fencer<'_> {
     /// Ends the grace period if the peer is back. Applies the fencing policy if the time is up, or if I/O has been
     /// resumed without the peer.
     pub(crate) fn end_restart_grace_if_due(&mut self) {
-        let Some(until) = self.fencing.restart_grace_deadline(self.devices, self.connection) else { return };
+        let Some(until) = self.fencing.restart_grace_deadline(&self.devices, &self.connection) else {
+            return;
+        };
         if self.connection.state() >= C::Connected {
             self.fencing.restart_grace_until = None;
         } else if until <= self.ctx.now || !self.suspension.reasons().fencing {
             self.fencing.restart_grace_until = None;
             if !self.devices.uses_stonith() {
-                self.suspender().resume_unfenced();
+                self.resume_unfenced();
             }
             self.fence_lost_peer();
         }

@@ -8,8 +8,8 @@ use drbd_format::wire::{Packet, StateWord};
 use crate::admin::refusal::refused;
 use crate::admin::role_change::{Demotion, FenceResult, Promotion};
 use crate::event::{CommandId, Level};
-use crate::jobs::Roles;
 use crate::metadata::waiters::OnDurable;
+use crate::resource::Resource;
 use crate::state::State;
 use crate::state::pending_change::PendingStateChange;
 use crate::time::{Instant, tenths};
@@ -46,7 +46,7 @@ fn needs_fencing(os: State, error_code: i32) -> bool {
     error_code == code::PRIMARY_NOP || (error_code == code::NO_UP_TO_DATE_DISK && os.disk == D::Consistent)
 }
 
-impl Roles<'_> {
+impl Resource {
     /// Refuses a promotion that neither `fence-peer` nor the retry against a Primary peer can make succeed.
     pub(super) fn check_promotion(&self, volume: u16, force: bool) -> Result<(), Refusal> {
         let os = self.devices[volume].state();
@@ -71,7 +71,7 @@ impl Roles<'_> {
             return self.ctx.reply(promotion.ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
         if self.connection.is_open() {
-            self.connection.ping(self.ctx);
+            self.connection.ping(&mut self.ctx);
         }
         self.promote_after_fencing(promotion, FenceResult::NotRun);
     }
@@ -101,7 +101,7 @@ impl Roles<'_> {
                 if !needs_fencing(os, error_code) || fenced != FenceResult::NotRun {
                     return self.ctx.reply(ticket, Err(refused(error_code)));
                 }
-                if !self.fencer().fence_for_promotion(promotion) {
+                if !self.fence_for_promotion(promotion) {
                     // The handler is not run for an Inconsistent disk. `--force` overrides that as it does a failure.
                     self.promote_after_fencing(promotion, FenceResult::Failed);
                 }
@@ -117,7 +117,7 @@ impl Roles<'_> {
             mask.0 |= 15 << 9;
             val.0 |= u32::from(D::UpToDate.0) << 9;
         }
-        self.connection.send(self.ctx, volume, Packet::StateChgReq { mask, val }, None);
+        self.connection.send(&mut self.ctx, volume, Packet::StateChgReq { mask, val }, None);
         self.connection.pending_change = Some(PendingStateChange::Primary(promotion));
     }
 
@@ -145,7 +145,7 @@ impl Roles<'_> {
         if os.pdsk > ns.pdsk && ns.fences {
             self.ctx.log(Level::Warning, "Forced into split brain situation!");
         }
-        self.transitions().apply(volume, ns);
+        self.apply_state_change(volume, ns);
         if is_forced {
             self.ctx.log(Level::Warning, "Forced to consider local data as UpToDate!");
         }
@@ -175,7 +175,7 @@ impl Roles<'_> {
     /// promotion may also declare the peer Outdated.
     fn as_primary(&self, os: State, force: bool, fenced: FenceResult) -> Result<(State, bool), i32> {
         let (primaries, is_exchanging_state) =
-            (self.devices.primaries(self.connection), self.devices.is_exchanging_state(self.connection));
+            (self.devices.primaries(&self.connection), self.devices.is_exchanging_state(&self.connection));
         let check = |wanted: State| os.check(State::sanitized(wanted), primaries, is_exchanging_state);
         let mut wanted = State { role: Role::Primary, ..os };
         if fenced == FenceResult::Outdated && os.disk == D::Consistent {
@@ -229,7 +229,7 @@ impl Roles<'_> {
             disk.mark_dirty();
         }
         let state = device.state();
-        self.transitions().apply(volume, State { role: Role::Secondary, ..state });
+        self.apply_state_change(volume, State { role: Role::Secondary, ..state });
         let Self { devices, ctx, connection, .. } = self;
         if connection.is_open() {
             let device = &devices[volume];

@@ -13,8 +13,8 @@ use drbd_format::names::{ConnectionState as C, DiskState as D};
 use crate::connection::Connection;
 use crate::device::Device;
 use crate::event::Level;
-use crate::jobs::Congestion;
 use crate::metadata::activity_log::Unit;
+use crate::resource::Resource;
 use crate::resync::catch_up::CatchUpStep;
 use crate::state::State;
 use crate::verify::run::is_verifying;
@@ -42,9 +42,9 @@ impl Device {
     }
 }
 
-impl Congestion<'_> {
+impl Resource {
     /// Pulls ahead or disconnects if the connection is congested. Called before each application write.
-    pub(crate) fn check(&mut self, volume: u16) {
+    pub(crate) fn check_congestion(&mut self, volume: u16) {
         let options = self.connection.configuration().map(|c| &c.options);
         let Some(options) = options.filter(|options| options.on_congestion != BLOCK) else { return };
         let device = &self.devices[volume];
@@ -57,14 +57,14 @@ impl Congestion<'_> {
         if !is_mirrored || state.disk != D::UpToDate {
             return;
         }
-        let Some(threshold) = device.congestion(self.connection, options) else { return };
+        let Some(threshold) = device.congestion(&self.connection, options) else { return };
         let pulls_ahead = options.on_congestion == PULL_AHEAD;
         self.ctx.info(format_args!("Congestion-{threshold} threshold reached"));
         if !pulls_ahead {
-            return self.teardown().go_standalone();
+            return self.go_standalone();
         }
-        self.connection.flush_epoch(self.ctx);
-        self.transitions().apply(volume, State { conn: C::Ahead, ..state });
+        self.connection.flush_epoch(&mut self.ctx);
+        self.apply_state_change(volume, State { conn: C::Ahead, ..state });
         // Flushes do not wait for a peer that is Behind.
         self.flusher().finish_settled_flushes();
     }
@@ -82,7 +82,7 @@ impl Congestion<'_> {
         ) {
             CatchUpStep::Wait => {}
             CatchUpStep::Postponed => self.ctx.log(Level::Warning, "postponing start_resync ..."),
-            CatchUpStep::StartResync => self.resync_starter().begin_resync(volume, C::SyncSource),
+            CatchUpStep::StartResync => self.begin_resync(volume, C::SyncSource),
         }
     }
 }

@@ -9,7 +9,7 @@ use drbd_format::wire::{Packet, StateWord};
 use crate::admin::refusal::refused;
 use crate::connection::protocol_version::PROTOCOL_VOLUMES;
 use crate::event::CommandId;
-use crate::jobs::Disconnector;
+use crate::resource::Resource;
 use crate::state::pending_change::{Outdates, PendingStateChange};
 use crate::state::{State, mirrored};
 
@@ -21,7 +21,7 @@ const PEER_DISK_SHIFT: u32 = 13;
 /// The mask of a disk state, before shifting.
 const DISK_MASK: u32 = 15;
 
-impl Disconnector<'_> {
+impl Resource {
     /// Handles the `Disconnect` command. Unless forced, asks the peer first, so that it does not treat the
     /// disconnect as a failure.
     pub(crate) fn disconnect(&mut self, ticket: CommandId, force: bool) {
@@ -32,7 +32,7 @@ impl Disconnector<'_> {
             return self.ctx.reply(ticket, Err(refused(code::CONCURRENT_STATE_CHANGE)));
         }
         if force || !self.connection.is_open() || self.connection.state() < C::Connected {
-            self.teardown().go_standalone();
+            self.go_standalone();
             return self.ctx.reply(ticket, Ok(Vec::new()));
         }
         self.try_disconnect(ticket);
@@ -51,7 +51,7 @@ impl Disconnector<'_> {
     /// Returns the error code if the disconnect is invalid for any volume, for example because a Primary
     /// would lose its last UpToDate disk (`conn_is_valid_transition`).
     fn disconnect_error(&self, after: impl Fn(State) -> State) -> Option<i32> {
-        let primaries = self.devices.primaries(self.connection);
+        let primaries = self.devices.primaries(&self.connection);
         let states = self.devices.iter().map(|d| d.state());
         states.map(|os| os.check(State::sanitized(after(os)), primaries, false)).find_map(Result::err)
     }
@@ -91,7 +91,7 @@ impl Disconnector<'_> {
             self.connection.enter_state(C::TearDown);
             for volume in self.devices.volumes() {
                 let state = self.devices[volume].state();
-                self.transitions().apply(volume, after(state));
+                self.apply_state_change(volume, after(state));
             }
         }
     }
@@ -116,10 +116,10 @@ impl Disconnector<'_> {
                     _ if state.pdsk != D::Inconsistent => State { pdsk: D::Outdated, ..state },
                     _ => state,
                 };
-                self.transitions().apply(volume, State { conn: C::Disconnecting, ..next });
+                self.apply_state_change(volume, State { conn: C::Disconnecting, ..next });
             }
         }
-        self.teardown().go_standalone();
+        self.go_standalone();
         self.ctx.reply(ticket, Ok(Vec::new()));
     }
 
@@ -133,7 +133,7 @@ impl Disconnector<'_> {
         if self.devices.iter().all(|d| d.state().disk >= D::Outdated) {
             return self.request_disconnect(ticket, Outdates::Local);
         }
-        self.teardown().go_standalone();
+        self.go_standalone();
         self.ctx.reply(ticket, Ok(Vec::new()));
     }
 
@@ -145,7 +145,7 @@ impl Disconnector<'_> {
         } else {
             Packet::StateChgReq { mask, val }
         };
-        self.connection.send(self.ctx, 0, packet, None);
+        self.connection.send(&mut self.ctx, 0, packet, None);
     }
 
     /// Replies to a disconnect request in the packet type that the negotiated version uses
@@ -156,6 +156,6 @@ impl Disconnector<'_> {
         } else {
             Packet::StateChgReply(reply)
         };
-        self.connection.send_meta(self.ctx, 0, packet);
+        self.connection.send_meta(&mut self.ctx, 0, packet);
     }
 }

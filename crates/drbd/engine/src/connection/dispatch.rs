@@ -7,9 +7,9 @@ use crate::connection::handshake::HandshakeStage;
 use crate::connection::sockets::SocketRole;
 use crate::connection::state::{DeferredPacket, sequenced_ack_mut};
 use crate::event::{Action, PacketData, SocketId};
-use crate::jobs::Receiver;
 use crate::request::fragment::IoState;
 use crate::request::peer_requests::ReadKind;
+use crate::resource::Resource;
 use crate::verify::run::verify_alg;
 
 /// Whether a packet on the data socket addresses one volume, and not the connection.
@@ -40,7 +40,7 @@ fn shows_data_taken(packet: &Packet) -> bool {
     )
 }
 
-impl Receiver<'_> {
+impl Resource {
     pub(crate) fn packet_received(
         &mut self,
         socket: SocketId,
@@ -59,11 +59,9 @@ impl Receiver<'_> {
         let payload = payload.filter(|_| taken);
         if self.connection.sockets.is_unidentified(socket) {
             return match packet {
-                Packet::InitialData => self.connector().socket_identified(socket, SocketRole::Data),
-                Packet::InitialMeta => self.connector().socket_identified(socket, SocketRole::Meta),
-                _ => self
-                    .teardown()
-                    .malformed_packet(socket, "the first packet is neither InitialData nor InitialMeta"),
+                Packet::InitialData => self.socket_identified(socket, SocketRole::Data),
+                Packet::InitialMeta => self.socket_identified(socket, SocketRole::Meta),
+                _ => self.malformed_packet(socket, "the first packet is neither InitialData nor InitialMeta"),
             };
         }
         if !self.connection.sockets.has_role(socket) {
@@ -78,28 +76,27 @@ impl Receiver<'_> {
                 );
             return match packet {
                 Packet::ConnectionFeatures(features) if on_data => {
-                    self.connector().negotiate(|negotiator| negotiator.features_received(features))
+                    self.negotiate(|negotiator| negotiator.features_received(features))
                 }
                 Packet::AuthChallenge(bytes) if authenticates => {
-                    self.connector().negotiate(|negotiator| negotiator.challenge_received(&bytes))
+                    self.negotiate(|negotiator| negotiator.challenge_received(&bytes))
                 }
                 Packet::AuthResponse(bytes) if authenticates => {
-                    self.connector().negotiate(|negotiator| negotiator.response_received(&bytes))
+                    self.negotiate(|negotiator| negotiator.response_received(&bytes))
                 }
                 Packet::Ping => self.ping_received(),
                 other if authenticates => {
-                    self.connector()
-                        .negotiate(|negotiator| negotiator.unexpected_packet_during_auth(other.command()));
+                    self.negotiate(|negotiator| negotiator.unexpected_packet_during_auth(other.command()));
                 }
                 other => {
                     let text = format!("{} during the handshake", other.command());
-                    self.teardown().protocol_error(&text);
+                    self.protocol_error(&text);
                 }
             };
         }
         if self.connection.handshake.has_failed() {
             match packet {
-                Packet::Ping => self.connection.send_meta(self.ctx, 0, Packet::PingAck),
+                Packet::Ping => self.connection.send_meta(&mut self.ctx, 0, Packet::PingAck),
                 Packet::PingAck => self.connection.keepalive.end_ping(),
                 _ => {}
             }
@@ -113,7 +110,7 @@ impl Receiver<'_> {
         {
             device.uuid_exchange.peer_took_data();
         }
-        if on_data && self.devices.is_deferring_packets(self.connection) {
+        if on_data && self.devices.is_deferring_packets(&self.connection) {
             self.connection.defer(DeferredPacket { volume, packet, payload });
         } else if on_data {
             self.on_data_socket(volume, packet, payload)
@@ -138,82 +135,66 @@ impl Receiver<'_> {
         }
         if concerns_volume(&packet) && !self.devices.contains(volume) {
             self.ctx.out.extend(payload.map(|data| Action::Release { payload: data.payload }));
-            return self.teardown().protocol_error("packet for a volume that is not configured on this node");
+            return self.protocol_error("packet for a volume that is not configured on this node");
         }
         match packet {
-            Packet::Data(data) => self.peer_writer().peer_write_received(volume, data, None, payload),
+            Packet::Data(data) => self.peer_write_received(volume, data, None, payload),
             Packet::Trim { data, size } | Packet::Zeroes { data, size } => {
-                self.peer_writer().peer_write_received(volume, data, Some(size), None);
+                self.peer_write_received(volume, data, Some(size), None);
             }
             Packet::DataReply(data) => {
                 if let Err(why) = self.reader().data_reply_received(volume, data, payload) {
-                    self.teardown().protocol_error(why);
+                    self.protocol_error(why);
                 }
             }
             Packet::RsDataReply(data) => match payload {
                 Some(PacketData { payload, len }) => {
-                    self.volume_jobs().resync(volume, |resync| resync.data_received(data, payload, len))
+                    self.step_resync(volume, |resync| resync.data_received(data, payload, len))
                 }
-                None => self.teardown().protocol_error("RSDataReply without data"),
+                None => self.protocol_error("RSDataReply without data"),
             },
-            Packet::Barrier { barrier } => self.peer_writer().barrier_received(barrier),
-            Packet::Bitmap(_) | Packet::CompressedBitmap { .. } => {
-                self.resync_starter().bitmap_received(volume, &packet)
-            }
-            Packet::DataRequest(request) => {
-                self.peer_reader().peer_read_received(volume, request, ReadKind::Application)
-            }
-            Packet::RsDataRequest(request) => {
-                self.peer_reader().peer_read_received(volume, request, ReadKind::Resync)
-            }
-            Packet::RsThinReq(request) => {
-                self.peer_reader().peer_read_received(volume, request, ReadKind::Thin)
-            }
+            Packet::Barrier { barrier } => self.barrier_received(barrier),
+            Packet::Bitmap(_) | Packet::CompressedBitmap { .. } => self.bitmap_received(volume, &packet),
+            Packet::DataRequest(request) => self.peer_read_received(volume, request, ReadKind::Application),
+            Packet::RsDataRequest(request) => self.peer_read_received(volume, request, ReadKind::Resync),
+            Packet::RsThinReq(request) => self.peer_read_received(volume, request, ReadKind::Thin),
             Packet::CsumRsRequest(request) => match payload {
                 Some(PacketData { payload: digest, .. }) => {
-                    self.peer_reader().peer_read_received(volume, request, ReadKind::Checksum(digest))
+                    self.peer_read_received(volume, request, ReadKind::Checksum(digest))
                 }
-                None => self.teardown().protocol_error("CsumRSRequest without a checksum"),
+                None => self.protocol_error("CsumRSRequest without a checksum"),
             },
             Packet::RsDeallocated { sector, blksize } => {
-                self.volume_jobs().resync(volume, |resync| resync.deallocated_received(sector, blksize))
+                self.step_resync(volume, |resync| resync.deallocated_received(sector, blksize))
             }
-            Packet::OvRequest(_) if verify_alg(self.connection).is_none() => {
-                self.teardown().protocol_error("OVRequest, and no verify-alg is configured");
+            Packet::OvRequest(_) if verify_alg(&self.connection).is_none() => {
+                self.protocol_error("OVRequest, and no verify-alg is configured");
             }
-            Packet::OvRequest(request) => {
-                self.volume_jobs().verify(volume, |verify| verify.request_received(request))
-            }
+            Packet::OvRequest(request) => self.step_verify(volume, |verify| verify.request_received(request)),
             Packet::OvReply(reply) => match payload {
                 Some(PacketData { payload: digest, .. }) => {
-                    self.volume_jobs().verify(volume, |verify| verify.digest_received(reply, digest))
+                    self.step_verify(volume, |verify| verify.digest_received(reply, digest))
                 }
-                None => self.teardown().protocol_error("OVReply without a digest"),
+                None => self.protocol_error("OVReply without a digest"),
             },
-            Packet::SyncParam(theirs) => self.net_settings().sync_param_received(volume, &theirs),
+            Packet::SyncParam(theirs) => self.sync_param_received(volume, &theirs),
             Packet::UnplugRemote => self.connection.peer_epochs.urge(),
             Packet::DelayProbe { .. } => {}
-            Packet::AuthChallenge(_) => {
-                self.connector().negotiate(|negotiator| negotiator.unexpected_challenge())
-            }
-            Packet::Protocol(theirs) => {
-                self.connector().negotiate(|negotiator| negotiator.protocol_received(&theirs))
-            }
+            Packet::AuthChallenge(_) => self.negotiate(|negotiator| negotiator.unexpected_challenge()),
+            Packet::Protocol(theirs) => self.negotiate(|negotiator| negotiator.protocol_received(&theirs)),
             Packet::ProtocolUpdate(theirs) => {
-                self.connector().negotiate(|negotiator| negotiator.protocol_update_received(&theirs))
+                self.negotiate(|negotiator| negotiator.protocol_update_received(&theirs))
             }
-            Packet::Uuids(uuids) => self.state_exchange().uuids_received(volume, uuids),
-            Packet::Sizes(sizes) => self.resizer().sizes_received(volume, sizes),
-            Packet::State(word) => self.state_exchange().state_received(volume, word),
-            Packet::SyncUuid(uuid) => self.resync_starter().sync_uuid_received(volume, uuid),
-            Packet::StateChgReq { mask, val } => {
-                self.state_requests().state_change_request_received(volume, mask, val)
-            }
-            Packet::ConnStChgReq { mask, val } => self.disconnector().disconnect_request_received(mask, val),
+            Packet::Uuids(uuids) => self.uuids_received(volume, uuids),
+            Packet::Sizes(sizes) => self.sizes_received(volume, sizes),
+            Packet::State(word) => self.state_received(volume, word),
+            Packet::SyncUuid(uuid) => self.sync_uuid_received(volume, uuid),
+            Packet::StateChgReq { mask, val } => self.state_change_request_received(volume, mask, val),
+            Packet::ConnStChgReq { mask, val } => self.disconnect_request_received(mask, val),
             Packet::OutOfSync { sector, blksize } => self.out_of_sync_received(volume, sector, blksize),
             other => {
                 let text = format!("{} on the data socket is not supported", other.command());
-                self.teardown().protocol_error(&text);
+                self.protocol_error(&text);
             }
         }
     }
@@ -226,7 +207,7 @@ impl Receiver<'_> {
         }
         self.dispatch_meta_packet(volume, packet);
         if let Some(sequence) = sequence {
-            self.peer_writer().ack_sequence_received(volume, sequence);
+            self.ack_sequence_received(volume, sequence);
         }
     }
 
@@ -234,40 +215,32 @@ impl Receiver<'_> {
         match packet {
             Packet::Ping => self.ping_received(),
             Packet::PingAck => self.connection.keepalive.end_ping(),
-            Packet::WriteAck(ack) | Packet::RecvAck(ack) => {
-                self.writer().fragment_acked(volume, ack, IoState::Done)
-            }
-            Packet::Superseded(ack) => self.writer().fragment_rejected(volume, ack, true),
-            Packet::RetryWrite(ack) => self.writer().fragment_rejected(volume, ack, false),
+            Packet::WriteAck(ack) | Packet::RecvAck(ack) => self.fragment_acked(volume, ack, IoState::Done),
+            Packet::Superseded(ack) => self.fragment_rejected(volume, ack, true),
+            Packet::RetryWrite(ack) => self.fragment_rejected(volume, ack, false),
             Packet::RsWriteAck(ack) => {
-                self.volume_jobs().resync(volume, |resync| resync.write_ack_received(ack));
+                self.step_resync(volume, |resync| resync.write_ack_received(ack));
                 // `P_RS_WRITE_ACK` also acknowledges an application write during a resync.
-                self.writer().fragment_acked(volume, ack, IoState::Done);
+                self.fragment_acked(volume, ack, IoState::Done);
             }
             Packet::NegAck(ack) => {
-                self.volume_jobs().resync(volume, |resync| resync.count_ack(ack));
-                self.writer().fragment_acked(volume, ack, IoState::Failed);
+                self.step_resync(volume, |resync| resync.count_ack(ack));
+                self.fragment_acked(volume, ack, IoState::Failed);
             }
             Packet::NegDreply(ack) => self.reader().neg_data_reply_received(volume, ack),
-            Packet::OvResult(ack) => self.volume_jobs().verify(volume, |verify| verify.result_received(ack)),
+            Packet::OvResult(ack) => self.step_verify(volume, |verify| verify.result_received(ack)),
             Packet::NegRsDreply(ack) | Packet::RsCancel(ack)
-                if self.volume_jobs().verify(volume, |verify| verify.digest_refused(ack.sector)) => {}
-            Packet::NegRsDreply(ack) => {
-                self.volume_jobs().resync(volume, |resync| resync.refusal_received(ack, true))
-            }
-            Packet::RsCancel(ack) => {
-                self.volume_jobs().resync(volume, |resync| resync.refusal_received(ack, false))
-            }
-            Packet::RsIsInSync(ack) => {
-                self.volume_jobs().resync(volume, |resync| resync.is_in_sync_received(ack))
-            }
+                if self.step_verify(volume, |verify| verify.digest_refused(ack.sector)) => {}
+            Packet::NegRsDreply(ack) => self.step_resync(volume, |resync| resync.refusal_received(ack, true)),
+            Packet::RsCancel(ack) => self.step_resync(volume, |resync| resync.refusal_received(ack, false)),
+            Packet::RsIsInSync(ack) => self.step_resync(volume, |resync| resync.is_in_sync_received(ack)),
             Packet::BarrierAck { barrier, set_size } => self.barrier_acked(barrier, set_size),
-            Packet::StateChgReply(code) => self.state_requests().state_change_reply_received(volume, code),
-            Packet::ConnStChgReply(code) => self.disconnector().disconnect_reply_received(code),
+            Packet::StateChgReply(code) => self.state_change_reply_received(volume, code),
+            Packet::ConnStChgReply(code) => self.disconnect_reply_received(code),
             Packet::DelayProbe { .. } => {}
             other => {
                 let text = format!("{} on the meta socket is not supported", other.command());
-                self.teardown().protocol_error(&text);
+                self.protocol_error(&text);
             }
         }
     }
@@ -287,7 +260,7 @@ impl Receiver<'_> {
             }
             Err(wrong) => {
                 let text = format!("BarrierAck #{barrier} ({set_size} writes) received, expected {wrong:?}");
-                self.teardown().protocol_error(&text);
+                self.protocol_error(&text);
             }
         }
     }
@@ -296,7 +269,7 @@ impl Receiver<'_> {
         let range = units::SectorRange::new(sector, u64::from(blksize) / 512);
         let device = &mut self.devices[volume];
         if sector.checked_add(range.count).is_none_or(|end| end > device.size_sectors()) {
-            return self.teardown().protocol_error("OutOfSync beyond the device");
+            return self.protocol_error("OutOfSync beyond the device");
         }
         device.set_out_of_sync(range);
     }
@@ -309,9 +282,9 @@ impl Receiver<'_> {
             return;
         }
         if !self.connection.send_queues.account_ping_ack(&self.connection.sockets) {
-            return self.teardown().protocol_error("more pings than it reads answers");
+            return self.protocol_error("more pings than it reads answers");
         }
-        self.connection.send_meta(self.ctx, 0, Packet::PingAck);
+        self.connection.send_meta(&mut self.ctx, 0, Packet::PingAck);
     }
 
     /// Processes the packets that were queued during a resize.

@@ -11,7 +11,7 @@ use crate::connection::handshake::HandshakeStage;
 use crate::connection::negotiate::{HandshakeOutcome, Negotiator};
 use crate::connection::sockets::{Identified, SocketRole};
 use crate::event::{Action, Level, SocketId, SocketOptions};
-use crate::jobs::Connector;
+use crate::resource::Resource;
 use crate::state::State;
 
 fn socket_options(options: &NetOptions) -> SocketOptions {
@@ -22,13 +22,13 @@ fn socket_options(options: &NetOptions) -> SocketOptions {
     }
 }
 
-impl Connector<'_> {
+impl Resource {
     /// Sets the connection state of the resource and of each of its devices.
     pub(super) fn set_connection_state(&mut self, conn: C) {
         self.connection.enter_state(conn);
         for volume in self.devices.volumes() {
             let state = self.devices[volume].state();
-            self.transitions().apply(volume, State { conn, ..state });
+            self.apply_state_change(volume, State { conn, ..state });
         }
     }
 
@@ -44,7 +44,7 @@ impl Connector<'_> {
         if at_once {
             return self.dial();
         }
-        self.connection.dialer.retry_soon(self.ctx);
+        self.connection.dialer.retry_soon(&mut self.ctx);
     }
 
     pub(super) fn dial(&mut self) {
@@ -62,7 +62,7 @@ impl Connector<'_> {
     /// connect in step.
     pub(super) fn dial_later(&mut self) {
         let connect_int_s = self.connection.options().connect_int_s;
-        self.connection.dialer.retry_later(self.ctx, connect_int_s);
+        self.connection.dialer.retry_later(&mut self.ctx, connect_int_s);
     }
 
     pub(crate) fn dial_failed(&mut self) {
@@ -87,7 +87,7 @@ impl Connector<'_> {
         {
             // A peer that connects while the connection seems open has probably lost it. A ping finds out.
             if !outgoing && self.connection.is_open() {
-                self.connection.ping(self.ctx);
+                self.connection.ping(&mut self.ctx);
             }
             return self.close_socket(socket, false);
         }
@@ -99,11 +99,11 @@ impl Connector<'_> {
         }
         match self.connection.sockets.adopt_outgoing(socket) {
             Some(SocketRole::Data) => {
-                self.connection.send(self.ctx, 0, Packet::InitialData, None);
+                self.connection.send(&mut self.ctx, 0, Packet::InitialData, None);
                 // The peer should open the meta socket. If it does not, the next attempt from here does.
                 self.dial_later();
             }
-            Some(SocketRole::Meta) => self.connection.send_meta(self.ctx, 0, Packet::InitialMeta),
+            Some(SocketRole::Meta) => self.connection.send_meta(&mut self.ctx, 0, Packet::InitialMeta),
             None => self.close_socket(socket, false),
         }
         self.negotiate(|negotiator| negotiator.start_handshake_if_ready());
@@ -148,18 +148,18 @@ impl Connector<'_> {
     /// Runs one step of the handshake, and applies its outcome to the connection.
     pub(crate) fn negotiate(&mut self, step: impl FnOnce(&mut Negotiator<'_>)) {
         let mut negotiator = Negotiator {
-            ctx: self.ctx,
-            devices: self.devices,
-            connection: self.connection,
+            ctx: &mut self.ctx,
+            devices: &mut self.devices,
+            connection: &mut self.connection,
             outcome: HandshakeOutcome::Continue,
         };
         step(&mut negotiator);
         match negotiator.outcome {
             HandshakeOutcome::Continue => {}
             HandshakeOutcome::Opened => self.set_connection_state(C::WFReportParams),
-            HandshakeOutcome::StandAlone => self.teardown().go_standalone(),
-            HandshakeOutcome::Reconnect => self.teardown().drop_and_reconnect(C::ProtocolError, true),
-            HandshakeOutcome::ProtocolError(why) => self.teardown().protocol_error(why),
+            HandshakeOutcome::StandAlone => self.go_standalone(),
+            HandshakeOutcome::Reconnect => self.drop_and_reconnect(C::ProtocolError, true),
+            HandshakeOutcome::ProtocolError(why) => self.protocol_error(why),
         }
     }
 }

@@ -8,10 +8,10 @@ use crate::admin::refusal::unknown_on_peer;
 use crate::admin::role_change::FenceResult;
 use crate::connection::handshake::HandshakeStage;
 use crate::event::{Action, Level, SocketId};
-use crate::jobs::Teardown;
+use crate::resource::Resource;
 use crate::state::pending_change::PendingStateChange;
 
-impl Teardown<'_> {
+impl Resource {
     /// Handles a socket that the peer closed or that failed.
     pub(crate) fn socket_closed(&mut self, socket: SocketId) {
         if self.connection.sockets.remove_unidentified(socket) {
@@ -26,7 +26,7 @@ impl Teardown<'_> {
                     self.connection.handshake.data_socket_closed();
                 }
                 self.connection.sockets.vacate(socket);
-                self.connector().dial_later();
+                self.dial_later();
             }
             _ if self.connection.handshake.has_failed() => self.go_standalone(),
             // The peer announced the disconnect.
@@ -47,7 +47,7 @@ impl Teardown<'_> {
             self.ctx.log(Level::Error, format_args!("malformed packet: {why}"));
         }
         if is_unidentified {
-            return self.connector().close_socket(socket, false);
+            return self.close_socket(socket, false);
         }
         if self.connection.sockets.has_role(socket) {
             self.lose_connection(C::ProtocolError);
@@ -68,60 +68,60 @@ impl Teardown<'_> {
             return;
         }
         self.ctx.info("Connection closed");
-        self.connector().start_connecting(was_open);
+        self.start_connecting(was_open);
     }
 
     /// Drops the connection and the network configuration. The resource stays StandAlone until the next
     /// `Connect`.
     pub(crate) fn go_standalone(&mut self) {
         self.drop_connection(C::Disconnecting, true);
-        self.connection.unconfigure(self.ctx);
-        self.connector().set_connection_state(C::StandAlone);
+        self.connection.unconfigure(&mut self.ctx);
+        self.set_connection_state(C::StandAlone);
     }
 
     /// Closes all sockets and cleans up the requests in flight. Returns true if there was a connection, or an
     /// attempt, to restart.
     fn drop_connection(&mut self, why: C, drain: bool) -> bool {
-        self.fencer().begin_restart_grace(why);
+        self.begin_restart_grace(why);
         self.epoch_flusher().schedule_final_flush();
-        let had_sockets = self.connection.reset(self.ctx, drain);
+        let had_sockets = self.connection.reset(&mut self.ctx, drain);
         let was_open = self.connection.state() >= C::WFReportParams || self.connection.state() == C::TearDown;
         // Every write that the peer has not confirmed as durable is now out of sync.
         if was_open {
-            self.suspender().suspend_before_loss(why);
+            self.suspend_before_loss(why);
         }
         let lost = self.connection.transfer_log.take_all();
-        self.suspender().handle_unconfirmed_writes(lost);
+        self.handle_unconfirmed_writes(lost);
         self.drop_deferred_packets();
         if was_open {
-            self.connector().set_connection_state(why);
+            self.set_connection_state(why);
         }
         for volume in self.devices.volumes() {
-            self.volume_jobs().resync(volume, |resync| resync.abort());
-            self.volume_jobs().verify(volume, |verify| verify.clean_up());
-            self.peer_reader().drop_throttled_reads(volume);
-            self.peer_writer().drop_unwritten_peer_writes(volume);
-            self.writer().fail_remote_writes(volume);
+            self.step_resync(volume, |resync| resync.abort());
+            self.step_verify(volume, |verify| verify.clean_up());
+            self.drop_throttled_reads(volume);
+            self.drop_unwritten_peer_writes(volume);
+            self.fail_remote_writes(volume);
             self.reader().retry_remote_reads(volume);
         }
         self.flusher().finish_settled_flushes();
         if was_open {
-            self.fencer().fence_lost_peer();
+            self.fence_lost_peer();
         }
         match self.connection.pending_change.take() {
             Some(PendingStateChange::Primary(promotion)) => {
-                self.roles().promote_after_fencing(promotion, FenceResult::NotRun)
+                self.promote_after_fencing(promotion, FenceResult::NotRun)
             }
             Some(PendingStateChange::Detach { ticket, volume }) => {
-                self.detacher().detach_reply_received(ticket, volume, code::SUCCESS)
+                self.detach_reply_received(ticket, volume, code::SUCCESS)
             }
             Some(PendingStateChange::Resync { ticket, .. }) => {
                 self.ctx.reply(ticket, Err(unknown_on_peer(code::NEED_CONNECTION)))
             }
             Some(PendingStateChange::Disconnect { ticket, .. }) if why != C::Disconnecting => {
                 // The connection failed during the disconnect request, which has the same result.
-                self.connection.unconfigure(self.ctx);
-                self.connector().set_connection_state(C::StandAlone);
+                self.connection.unconfigure(&mut self.ctx);
+                self.set_connection_state(C::StandAlone);
                 self.ctx.reply(ticket, Ok(Vec::new()));
                 return false;
             }

@@ -14,7 +14,7 @@ use crate::connection::keepalive::Liveness;
 use crate::device::Device;
 use crate::devices::Devices;
 use crate::event::{Level, SocketId};
-use crate::jobs::Timeouts;
+use crate::resource::Resource;
 use crate::time::{Instant, tenths};
 
 /// Returns when the oldest unacknowledged write was sent or, if there is none, an unconfirmed barrier. The
@@ -49,41 +49,41 @@ pub(crate) fn connection_deadline(connection: &Connection, devices: &Devices) ->
     always.into_iter().chain(while_open).flatten().min()
 }
 
-impl Timeouts<'_> {
+impl Resource {
     /// Records that a socket's send queue is blocked, which restarts its timeout, or that the queue is empty.
     pub(crate) fn send_blocked(&mut self, socket: SocketId, waits: bool) {
         self.connection.send_queues.update(&self.connection.sockets, socket, waits, self.ctx.now);
         if !waits && self.connection.sockets.is_data(socket) {
-            self.writer().send_queue_drained();
+            self.send_queue_drained();
         }
     }
 
     /// Runs the connection's timers: connection attempts, handshake, pings, and request timeouts.
-    pub(crate) fn run_due(&mut self) {
+    pub(crate) fn run_due_timeouts(&mut self) {
         let now = self.ctx.now;
         if self.connection.dialer.take_due(now) {
-            self.connector().dial();
+            self.dial();
         }
         if self.connection.handshake.is_standalone_due(now) {
-            return self.teardown().go_standalone();
+            return self.go_standalone();
         }
         self.close_unidentified_sockets();
         if self.connection.handshake.is_checking_sockets() {
-            self.connector().negotiate(|negotiator| negotiator.start_handshake_if_ready());
+            self.negotiate(|negotiator| negotiator.start_handshake_if_ready());
         }
         if self.connection.handshake.is_timed_out(now) {
             self.ctx.log(Level::Error, "handshake timed out: the peer did not answer; reconnecting");
-            return self.teardown().lose_connection(C::NetworkFailure);
+            return self.lose_connection(C::NetworkFailure);
         }
         if !self.connection.is_open() {
             return;
         }
         match self.connection.keepalive.check(now, self.connection.options()) {
             Liveness::Alive => {}
-            Liveness::PingDue => self.connection.ping(self.ctx),
+            Liveness::PingDue => self.connection.ping(&mut self.ctx),
             Liveness::Dead => {
                 self.ctx.log(Level::Error, "PingAck did not arrive in time.");
-                return self.teardown().lose_connection(C::NetworkFailure);
+                return self.lose_connection(C::NetworkFailure);
             }
         }
         let ping_timeout = tenths(self.connection.options().ping_timeout_ds);
@@ -92,17 +92,17 @@ impl Timeouts<'_> {
         };
         if self.devices.iter().any(missed) {
             self.ctx.log(Level::Error, "Timed out waiting for missing ack packets; disconnecting");
-            return self.teardown().lose_connection(C::ProtocolError);
+            return self.lose_connection(C::ProtocolError);
         }
         if self.is_request_overdue() || self.is_socket_stuck() {
-            self.teardown().lose_connection(C::Timeout);
+            self.lose_connection(C::Timeout);
         }
     }
 
     /// Whether the oldest unacknowledged write has timed out or, if there is none, the last barrier.
     fn is_request_overdue(&mut self) -> bool {
         let Some(limit) = self.connection.request_timeout() else { return false };
-        let Some((since, what)) = oldest_unanswered(self.connection, self.devices) else { return false };
+        let Some((since, what)) = oldest_unanswered(&self.connection, &self.devices) else { return false };
         let waited = self.ctx.now.since(since);
         if waited >= limit {
             self.log_overdue(what, waited);
@@ -135,7 +135,7 @@ impl Timeouts<'_> {
             return true;
         }
         self.ctx.log(Level::Error, format_args!("sock_sendmsg time expired, ko = {left}"));
-        self.connection.ping(self.ctx);
+        self.connection.ping(&mut self.ctx);
         false
     }
 
@@ -143,7 +143,7 @@ impl Timeouts<'_> {
     fn close_unidentified_sockets(&mut self) {
         let timeout = self.connection.handshake_timeout();
         while let Some(socket) = self.connection.sockets.take_silent(self.ctx.now, timeout) {
-            self.connector().close_socket(socket, false);
+            self.close_socket(socket, false);
         }
     }
 }

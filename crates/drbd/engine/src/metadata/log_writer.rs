@@ -6,11 +6,11 @@ use drbd_api::status::Counters;
 use drbd_format::names::Role;
 
 use crate::event::{IoFault, MetaBlock, MetaStep};
-use crate::jobs::ActivityLogWriter;
 use crate::metadata::active_set::Change;
 use crate::metadata::activity_log::{PAGE_EXTENTS, Unit};
 use crate::metadata::disk::{BLOCK_SECTORS, Disk};
 use crate::request::disk_ops::DiskOpKind;
+use crate::resource::Resource;
 
 impl Disk {
     /// The steps that record `change` in the on-disk activity log.
@@ -43,15 +43,15 @@ impl Disk {
     }
 }
 
-impl ActivityLogWriter<'_> {
+impl Resource {
     /// Writes the next transactions, if a write waits for one or idle extents have expired.
-    pub(crate) fn write_if_due(&mut self, volume: u16) {
+    pub(crate) fn write_activity_log_if_due(&mut self, volume: u16) {
         for unit in Unit::ALL {
-            self.write_unit_if_due(volume, unit);
+            self.write_log_unit_if_due(volume, unit);
         }
     }
 
-    fn write_unit_if_due(&mut self, volume: u16, unit: Unit) {
+    fn write_log_unit_if_due(&mut self, volume: u16, unit: Unit) {
         let Self { devices, ctx, connection, .. } = self;
         let device = &mut devices[volume];
         let is_primary = device.state().role == Role::Primary;
@@ -79,8 +79,8 @@ impl ActivityLogWriter<'_> {
         let steps = match unit {
             Unit::Extent if disk.is_al_disabled() => {
                 disk.has_unlogged_extents = true;
-                self.transaction_written(volume, unit, Ok(()));
-                return self.write_unit_if_due(volume, unit);
+                self.log_transaction_written(volume, unit, Ok(()));
+                return self.write_log_unit_if_due(volume, unit);
             }
             Unit::Extent => disk.log_extents(change, &mut device.counters),
             Unit::Page => disk.mark_pages(change, &mut device.counters),
@@ -89,14 +89,14 @@ impl ActivityLogWriter<'_> {
     }
 
     /// Handles the completion of a transaction, and continues the writes that waited for it.
-    pub(crate) fn transaction_written(&mut self, volume: u16, unit: Unit, outcome: Result<(), IoFault>) {
+    pub(crate) fn log_transaction_written(&mut self, volume: u16, unit: Unit, outcome: Result<(), IoFault>) {
         let Some(disk) = self.devices[volume].disk.as_mut() else { return };
         let admitted = disk.activity_log.active_mut(unit).committed();
         if outcome.is_err() {
-            self.disk_failures().disk_failed(volume);
+            self.disk_failed(volume);
         }
         for tag in admitted {
-            self.locks().extents_acquired(volume, tag);
+            self.extents_acquired(volume, tag);
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::metadata::activity_log::Unit;
 use crate::metadata::disk::Disk;
 use crate::metadata::waiters::{DurableWaiter, DurableWaiters, OnDurable};
 use crate::request::disk_ops::DiskOpKind;
+use crate::resource::Resource;
 
 impl Disk {
     /// Returns `pages` as the disk must have them: an active page has all bits set. Pages beyond the device, which may
@@ -92,6 +93,13 @@ pub(crate) struct MetadataWriter<'a> {
     pub ctx: &'a mut Context,
     pub devices: &'a mut Devices,
     pub waiters: &'a mut DurableWaiters,
+}
+
+impl Resource {
+    pub(crate) fn metadata_writer(&mut self) -> MetadataWriter<'_> {
+        let Self { ctx, devices, waiters, .. } = self;
+        MetadataWriter { ctx, devices, waiters }
+    }
 }
 
 impl MetadataWriter<'_> {

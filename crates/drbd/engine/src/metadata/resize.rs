@@ -14,10 +14,10 @@ use drbd_format::names::{ConnectionState as C, Role};
 use crate::admin::refusal::refused;
 use crate::device::Device;
 use crate::event::{Action, CommandId, IoFault, Level, MetaBlock, MetaStep, Tag};
-use crate::jobs::Resizer;
 use crate::metadata::resize_state::{ResizeCause, ResizePlan, Resizing, flags};
 use crate::metadata::sizes::new_size;
 use crate::request::disk_ops::DiskOpKind;
+use crate::resource::Resource;
 
 /// The first protocol version that supports `--assume-clean`.
 const PROTOCOL_ASSUME_CLEAN: u32 = 93;
@@ -145,7 +145,7 @@ impl Device {
     }
 }
 
-impl Resizer<'_> {
+impl Resource {
     /// Validates and starts a `resize` command, or queues it behind the resize in progress.
     pub(crate) fn resize(&mut self, ticket: CommandId, volume: u16, params: ResizeParams) {
         let protocol = self.connection.agreed().protocol;
@@ -267,7 +267,7 @@ impl Resizer<'_> {
     /// Handles the completion of a resize's metadata job.
     pub(crate) fn resize_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         if outcome.is_err() {
-            self.disk_failures().disk_failed(volume);
+            self.disk_failed(volume);
         }
         if self.devices[volume].resize.awaits_job(tag) {
             self.finish_resize(volume, outcome.is_ok());

@@ -7,7 +7,9 @@ use crate::device::Device;
 use crate::devices::Devices;
 use crate::event::Level;
 use crate::metadata::generations::Generations;
+use crate::metadata::md_sync::MetadataWriter;
 use crate::metadata::waiters::DurableWaiters;
+use crate::resource::Resource;
 
 /// Generates new current UUIDs, and starts the superblock writes that record them.
 pub(crate) struct UuidRotator<'a> {
@@ -16,7 +18,19 @@ pub(crate) struct UuidRotator<'a> {
     pub waiters: &'a mut DurableWaiters,
 }
 
+impl Resource {
+    pub(crate) fn uuid_rotator(&mut self) -> UuidRotator<'_> {
+        let Self { ctx, devices, waiters, .. } = self;
+        UuidRotator { ctx, devices, waiters }
+    }
+}
+
 impl UuidRotator<'_> {
+    fn metadata_writer(&mut self) -> MetadataWriter<'_> {
+        let Self { ctx, devices, waiters } = self;
+        MetadataWriter { ctx, devices, waiters }
+    }
+
     /// Generates a new current UUID (`drbd_uuid_new_current`). Application writes do not complete until it is
     /// durable.
     pub(crate) fn new_current_generation(&mut self, volume: u16) {

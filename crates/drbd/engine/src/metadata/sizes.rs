@@ -9,8 +9,8 @@ use drbd_format::wire::Sizes;
 use crate::context::Context;
 use crate::device::Device;
 use crate::event::{Action, Level};
-use crate::jobs::Resizer;
 use crate::metadata::resize_state::{PeerSizes, ResizeCause, flags};
+use crate::resource::Resource;
 use crate::state::State;
 
 /// Returns the smaller value, treating 0 as unset.
@@ -60,7 +60,7 @@ impl Device {
     }
 }
 
-impl Resizer<'_> {
+impl Resource {
     /// Records the measured disk sizes. External metadata never moves, so the new capacity then applies at
     /// once. The volume may have been detached or removed since the driver last used it.
     pub(crate) fn disk_measured(&mut self, volume: u16, sizes: DiskSizes) {
@@ -76,7 +76,7 @@ impl Resizer<'_> {
         let device = &mut self.devices[volume];
         let block_bytes = device.block_bytes();
         device.peer_disk.update(&sizes);
-        device.warn_if_blocks_grew(self.ctx, block_bytes);
+        device.warn_if_blocks_grew(&mut self.ctx, block_bytes);
         if device.disk.is_some() {
             self.sizes_received_with_disk(volume, sizes);
         } else {
@@ -103,7 +103,7 @@ impl Resizer<'_> {
                 Level::Error,
                 format_args!("The peer's disk size is too small! ({new} < {known} sectors)"),
             );
-            return self.teardown().go_standalone();
+            return self.go_standalone();
         }
         if u_size != configured {
             disk.options.size_sectors = u_size;
@@ -123,7 +123,7 @@ impl Resizer<'_> {
         match self.determine_size(volume, peer_sizes.flags, None) {
             Ok(Some(plan)) => self.begin_resize(volume, plan, ResizeCause::Peer(peer_sizes)),
             Ok(None) => self.peer_size_applied(volume, peer_sizes, false),
-            Err(_) => self.teardown().protocol_error("a size that leaves no room for the meta-data"),
+            Err(_) => self.protocol_error("a size that leaves no room for the meta-data"),
         }
     }
 
@@ -146,7 +146,7 @@ impl Resizer<'_> {
                         "The peer's device size is too small! ({new} < {known} sectors); demote me first!"
                     ),
                 );
-                return self.teardown().go_standalone();
+                return self.go_standalone();
             } else {
                 self.set_size(volume, new);
             }
@@ -200,10 +200,10 @@ impl Resizer<'_> {
             state.role == Role::Primary
         };
         if is_source {
-            self.resync_starter().begin_resync(volume, C::SyncSource);
+            self.begin_resync(volume, C::SyncSource);
         } else {
             device.resync_setup.await_growth_resync(state.disk);
-            self.transitions().apply(volume, State { conn: C::WFSyncUUID, ..state });
+            self.apply_state_change(volume, State { conn: C::WFSyncUUID, ..state });
         }
     }
 

@@ -19,11 +19,11 @@ use drbd_format::wire::BlockAck;
 use units::SectorRange;
 
 use crate::event::{Action, Tag};
-use crate::jobs::{PeerWriter, Writer};
 use crate::request::peer_requests::OrphanedWrites;
 use crate::request::range_locks::LockOwner;
+use crate::resource::Resource;
 
-impl PeerWriter<'_> {
+impl Resource {
     /// Admits a peer write. The resolver first waits for all acknowledgements that the peer sent before the
     /// write, because it must know whether the peer's write or its own came first.
     pub(super) fn sequence_peer_write(&mut self, volume: u16, tag: Tag) {
@@ -80,7 +80,7 @@ impl PeerWriter<'_> {
             self.start_peer_write(volume, tag);
         }
         for owner in admitted {
-            self.locks().lock_acquired(volume, owner);
+            self.lock_acquired(volume, owner);
         }
         for tag in early {
             self.admit_peer_write(volume, tag);
@@ -106,9 +106,7 @@ impl PeerWriter<'_> {
             self.start_peer_write(volume, tag);
         }
     }
-}
 
-impl Writer<'_> {
     /// Handles `P_SUPERSEDED` (`may_be_covered`) or `P_RETRY_WRITE`: the peer rejected a write that overlaps
     /// one of its own.
     ///
@@ -121,15 +119,11 @@ impl Writer<'_> {
         let device = &mut devices[volume];
         let Some(fragment) = device.requests.fragment_mut(tag).filter(|f| f.awaits_ack_since().is_some())
         else {
-            return self
-                .teardown()
-                .protocol_error("Superseded or RetryWrite for a write that is not pending");
+            return self.protocol_error("Superseded or RetryWrite for a write that is not pending");
         };
         let range = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
         if !fragment.record_ack(range, false) {
-            return self
-                .teardown()
-                .protocol_error("an acknowledgement does not match the range of its write");
+            return self.protocol_error("an acknowledgement does not match the range of its write");
         }
         if !(may_be_covered && device.peer_writes.covers(range)) {
             fragment.schedule_restart();

@@ -6,12 +6,20 @@ use crate::device::Device;
 use crate::devices::Devices;
 use crate::event::Action;
 use crate::request::disk_ops::DiskOpKind;
+use crate::resource::Resource;
 
 /// Flushes the local disks for the peer's epochs, and after a lost connection.
 pub(crate) struct EpochFlusher<'a> {
     pub ctx: &'a mut Context,
     pub devices: &'a mut Devices,
     pub connection: &'a mut Connection,
+}
+
+impl Resource {
+    pub(crate) fn epoch_flusher(&mut self) -> EpochFlusher<'_> {
+        let Self { ctx, devices, connection, .. } = self;
+        EpochFlusher { ctx, devices, connection }
+    }
 }
 
 impl EpochFlusher<'_> {

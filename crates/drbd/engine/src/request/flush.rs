@@ -9,6 +9,7 @@ use crate::event::{Action, IoRequest, IoRequestId, RequestError, Tag};
 use crate::request::app_requests::AppFlush;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::fragment::IoState;
+use crate::resource::Resource;
 use crate::state::suspension::Suspension;
 
 /// Runs application flushes on both nodes.
@@ -17,6 +18,13 @@ pub(crate) struct Flusher<'a> {
     pub devices: &'a mut Devices,
     pub connection: &'a mut Connection,
     pub suspension: &'a Suspension,
+}
+
+impl Resource {
+    pub(crate) fn flusher(&mut self) -> Flusher<'_> {
+        let Self { ctx, devices, connection, suspension, .. } = self;
+        Flusher { ctx, devices, connection, suspension }
+    }
 }
 
 impl Flusher<'_> {

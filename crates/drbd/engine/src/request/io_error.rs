@@ -10,7 +10,7 @@ use units::SectorRange;
 use crate::device::Device;
 use crate::event::{Action, IoFault, Level};
 use crate::handlers::Handler;
-use crate::jobs::DiskFailures;
+use crate::resource::Resource;
 use crate::state::State;
 use crate::time::{Instant, tenths};
 
@@ -34,7 +34,7 @@ impl Device {
     }
 }
 
-impl DiskFailures<'_> {
+impl Resource {
     /// Detaches a volume's disk after an I/O error, and notifies the peer.
     pub(crate) fn disk_failed(&mut self, volume: u16) {
         let device = &self.devices[volume];
@@ -67,7 +67,7 @@ impl DiskFailures<'_> {
     pub(crate) fn abort_disk_io(&mut self, volume: u16) {
         let hanging = self.devices[volume].disk_ops.at_disk();
         for tag in hanging {
-            self.completions().io_done(tag, Err(IoFault));
+            self.io_done(tag, Err(IoFault));
         }
     }
 
@@ -90,7 +90,7 @@ impl DiskFailures<'_> {
         let (minor, state) = (device.minor(), device.state());
         self.ctx.log(Level::Error, format_args!("drbd{minor}: Local IO failed."));
         if state.disk > D::Inconsistent {
-            self.transitions().apply(volume, State { disk: D::Inconsistent, ..state });
+            self.apply_state_change(volume, State { disk: D::Inconsistent, ..state });
         }
     }
 
@@ -101,8 +101,8 @@ impl DiskFailures<'_> {
             return;
         }
         let state = self.devices[volume].state();
-        self.transitions().apply(volume, State { disk: D::Failed, ..state });
-        self.volume_jobs().resync(volume, |resync| resync.abort());
+        self.apply_state_change(volume, State { disk: D::Failed, ..state });
+        self.step_resync(volume, |resync| resync.abort());
         self.connection.transfer_log.clear_extents(volume);
         self.suspension.clear_extents(volume);
         let device = &mut self.devices[volume];
@@ -128,16 +128,16 @@ impl DiskFailures<'_> {
         device.disk = None;
         device.set_fences(false);
         let state = device.state();
-        self.transitions().apply(volume, State { disk: D::Diskless, ..state });
+        self.apply_state_change(volume, State { disk: D::Diskless, ..state });
         self.ctx.out.push(Action::DropDisk { volume });
         for tag in waiting {
-            self.locks().extents_acquired(volume, tag);
+            self.extents_acquired(volume, tag);
         }
-        self.writer().resume_parked_writes(volume);
+        self.resume_parked_writes(volume);
         if self.connection.peer_epochs.has_unconfirmed_writes() {
             // The peer's writes can no longer be flushed. Its barriers must not be confirmed, but its flushes
             // must not wait forever. Losing the connection makes it mark those writes out of sync.
-            self.teardown().lose_connection(C::NetworkFailure);
+            self.lose_connection(C::NetworkFailure);
         }
     }
 }

@@ -3,10 +3,10 @@
 use units::SectorRange;
 
 use crate::event::Tag;
-use crate::jobs::Locks;
 use crate::request::range_locks::LockOwner;
+use crate::resource::Resource;
 
-impl Locks<'_> {
+impl Resource {
     /// Unlocks `range` in the resync gate, the range lock that keeps application writes out of sectors that a
     /// resync or verify has requested. Continues the requests that waited for the range.
     pub(crate) fn release_gate(&mut self, volume: u16, range: SectorRange) {
@@ -19,20 +19,16 @@ impl Locks<'_> {
     /// Continues the operation that has just acquired its range lock.
     pub(crate) fn lock_acquired(&mut self, volume: u16, owner: LockOwner) {
         match owner {
-            LockOwner::Fragment(tag) => self.writer().start_fragment(volume, tag),
-            LockOwner::PeerWrite(tag) => self.peer_writer().peer_write_locked(volume, tag),
-            LockOwner::PeerRead(tag) => self.peer_reader().start_peer_read(volume, tag),
-            LockOwner::Resync(sector) => {
-                self.volume_jobs().resync(volume, |resync| resync.start_write(sector))
-            }
-            LockOwner::Verify(sector) => {
-                self.volume_jobs().verify(volume, |verify| verify.read_to_compare(sector))
-            }
+            LockOwner::Fragment(tag) => self.start_fragment(volume, tag),
+            LockOwner::PeerWrite(tag) => self.peer_write_locked(volume, tag),
+            LockOwner::PeerRead(tag) => self.start_peer_read(volume, tag),
+            LockOwner::Resync(sector) => self.step_resync(volume, |resync| resync.start_write(sector)),
+            LockOwner::Verify(sector) => self.step_verify(volume, |verify| verify.read_to_compare(sector)),
         }
     }
 
     /// Releases the range lock on `range` and continues the operations that waited for it.
-    pub(crate) fn unlock(&mut self, volume: u16, range: SectorRange) {
+    pub(crate) fn unlock_range(&mut self, volume: u16, range: SectorRange) {
         let admitted = self.devices[volume].locks.unlock(range);
         for owner in admitted {
             self.lock_acquired(volume, owner);
@@ -42,18 +38,18 @@ impl Locks<'_> {
     /// Continues a write whose extents are now in the activity log, or whose disk is gone and needs no log.
     pub(crate) fn extents_acquired(&mut self, volume: u16, tag: Tag) {
         if self.devices[volume].requests.fragment(tag).is_some() {
-            self.writer().lock_fragment(volume, tag);
+            self.lock_fragment(volume, tag);
         } else {
-            self.peer_writer().lock_peer_write(volume, tag);
+            self.lock_peer_write(volume, tag);
         }
     }
 
     /// Continues the application write, the verify request or the peer's verify read that has passed the resync gate.
     pub(crate) fn gate_acquired(&mut self, volume: u16, tag: Tag) {
         if self.devices[volume].requests.fragment(tag).is_some() {
-            self.writer().log_fragment(volume, tag);
-        } else if !self.volume_jobs().verify(volume, |verify| verify.gate_acquired(tag)) {
-            self.peer_reader().lock_peer_read(volume, tag);
+            self.log_fragment(volume, tag);
+        } else if !self.step_verify(volume, |verify| verify.gate_acquired(tag)) {
+            self.lock_peer_read(volume, tag);
         }
     }
 }

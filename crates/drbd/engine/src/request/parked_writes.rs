@@ -5,9 +5,9 @@
 //! state, but an older write may leave the resync gate at any time. (Upstream drains all requests before an attach.)
 
 use crate::event::Tag;
-use crate::jobs::Writer;
+use crate::resource::Resource;
 
-impl Writer<'_> {
+impl Resource {
     /// Parks a write fragment that has its range lock but lacks the extents that it needs, and returns whether it
     /// did. The fragment gives up the range lock and keeps the resync gate.
     pub(super) fn park_if_unlogged(&mut self, volume: u16, tag: Tag) -> bool {
@@ -18,7 +18,7 @@ impl Writer<'_> {
         let Some(fragment) = device.requests.fragment(tag).filter(|f| !f.has_extents()) else { return false };
         let range = fragment.range();
         device.requests.park(tag);
-        self.locks().unlock(volume, range);
+        self.unlock_range(volume, range);
         self.resume_parked_writes(volume);
         true
     }

@@ -12,11 +12,11 @@ use crate::connection::protocol_version::{ID_ASK_AGAIN, ID_SYNCER, reply_bytes_m
 use crate::context::Context;
 use crate::device::Device;
 use crate::event::{Action, Inspection, InspectionResult, IoFault, Payload, Slice, Tag};
-use crate::jobs::PeerReader;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::peer_requests::{PeerRead, ReadKind};
 use crate::request::peer_write::checked_range;
 use crate::request::range_locks::LockOwner;
+use crate::resource::Resource;
 use crate::resync::controller::STEP;
 
 /// The kinds of reply to a peer read, other than a final refusal.
@@ -96,7 +96,7 @@ impl Device {
     }
 }
 
-impl PeerReader<'_> {
+impl Resource {
     /// Validates a read request from the peer, and starts or queues it.
     pub(crate) fn peer_read_received(&mut self, volume: u16, request: BlockRequest, kind: ReadKind) {
         let longest = reply_bytes_max(&self.connection.agreed());
@@ -107,7 +107,6 @@ impl PeerReader<'_> {
                 self.ctx.out.push(Action::Release { payload });
             }
             return self
-                .teardown()
                 .protocol_error("read request beyond the end of the device or with an invalid length");
         };
         let device = &mut self.devices[volume];
@@ -186,9 +185,9 @@ impl PeerReader<'_> {
             && matches!(device.state().conn, C::SyncSource | C::PausedSyncS);
         let asks_again = is_for_resync && device.disk.as_ref().is_some_and(|disk| !disk.unreadable.is_full());
         if asks_again {
-            self.volume_jobs().resync(volume, |resync| resync.block_postponed());
+            self.step_resync(volume, |resync| resync.block_postponed());
         } else if is_for_resync {
-            self.volume_jobs().resync(volume, |resync| resync.block_failed(read.range));
+            self.step_resync(volume, |resync| resync.block_failed(read.range));
         }
         self.finish_peer_read(volume, tag, asks_again.then_some(ReadReply::AskAgain));
     }
@@ -200,7 +199,7 @@ impl PeerReader<'_> {
         let Some(PeerRead { range, kind, .. }) = device.peer_reads.get(tag) else { return };
         // A verify gets the digest of no data instead of a refusal, so that both nodes record a difference.
         if outcome.is_err() && kind != ReadKind::Verify && device.keeps_unreadable_disk() {
-            self.disk_failures().kept_disk_failed_read(volume, range);
+            self.kept_disk_failed_read(volume, range);
             return self.refuse_bad_sectors(volume, tag);
         }
         if let Some(inspection) = inspection {
@@ -211,10 +210,10 @@ impl PeerReader<'_> {
             self.finish_peer_read(volume, tag, outcome.is_ok().then_some(ReadReply::Data));
         }
         if outcome.is_err() && kind == ReadKind::Verify {
-            self.disk_failures().verify_read_failed(volume, range);
+            self.verify_read_failed(volume, range);
         } else if outcome.is_err() {
-            self.volume_jobs().resync(volume, |resync| resync.block_failed(range));
-            self.disk_failures().data_io_failed(volume, range);
+            self.step_resync(volume, |resync| resync.block_failed(range));
+            self.data_io_failed(volume, range);
         }
     }
 
@@ -273,11 +272,11 @@ impl PeerReader<'_> {
         }
         if read.kind == ReadKind::Verify {
             if is_awaited && answer.is_some() {
-                self.volume_jobs().verify(volume, |verify| verify.digest_sent(read.range));
+                self.step_verify(volume, |verify| verify.digest_sent(read.range));
             } else {
-                self.locks().release_gate(volume, read.range);
+                self.release_gate(volume, read.range);
             }
         }
-        self.locks().unlock(volume, read.range);
+        self.unlock_range(volume, read.range);
     }
 }

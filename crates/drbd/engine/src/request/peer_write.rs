@@ -8,13 +8,13 @@ use units::SectorRange;
 use crate::connection::protocol_version::{PROTOCOL_VOLUMES, REQUEST_BYTES_MAX};
 use crate::device::Device;
 use crate::event::{Action, IoFault, PacketData, Slice, Tag};
-use crate::jobs::PeerWriter;
 use crate::metadata::activity_log::Extents;
 use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::fragment::{WriteKind, subtract_ranges};
 use crate::request::peer_requests::{NextStep, PeerWrite, PeerWriteProgress};
 use crate::request::range_locks::LockOwner;
+use crate::resource::Resource;
 
 /// The largest discard accepted from the peer (`DRBD_MAX_BATCH_BIO_SIZE`).
 pub(crate) const DISCARD_BYTES_MAX: u64 = 128 << 20;
@@ -42,7 +42,7 @@ impl Device {
     }
 }
 
-impl PeerWriter<'_> {
+impl Resource {
     /// Handles a write, discard or zeroing request from the peer.
     pub(crate) fn peer_write_received(
         &mut self,
@@ -60,7 +60,6 @@ impl PeerWriter<'_> {
                 self.ctx.out.push(Action::Release { payload });
             }
             return self
-                .teardown()
                 .protocol_error("write request beyond the end of the device or with an invalid length");
         };
         let kind = match size {
@@ -79,9 +78,7 @@ impl PeerWriter<'_> {
             if let Some(payload) = release {
                 ctx.out.push(Action::Release { payload });
             }
-            return self
-                .teardown()
-                .protocol_error("a discard of more extents than the activity log has slots");
+            return self.protocol_error("a discard of more extents than the activity log has slots");
         }
         device.counters.received_kib += range.bytes() / 1024;
         let epoch = connection.peer_epochs.write_received();
@@ -244,16 +241,16 @@ impl PeerWriter<'_> {
                 Err(IoFault) => connection.send_meta(ctx, volume, Packet::NegAck(ack)),
             }
         }
-        self.locks().unlock(volume, write.range);
+        self.unlock_range(volume, write.range);
         if outcome.is_err() {
-            self.disk_failures().data_io_failed(volume, write.range);
+            self.data_io_failed(volume, write.range);
         }
     }
 
     /// Handles `P_BARRIER`: closes the peer's open epoch.
     pub(crate) fn barrier_received(&mut self, barrier: u32) {
         if self.connection.peer_epochs.count() > PEER_REQUESTS_MAX {
-            return self.teardown().protocol_error("too many unconfirmed barriers");
+            return self.protocol_error("too many unconfirmed barriers");
         }
         self.connection.peer_epochs.barrier_received(barrier);
     }

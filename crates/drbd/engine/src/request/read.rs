@@ -14,6 +14,7 @@ use crate::request::app_requests::AppRead;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::remote_read::{PieceState, RemoteRead};
 use crate::request::write_packets::pieces;
+use crate::resource::Resource;
 use crate::state::suspension::Suspension;
 
 impl Device {
@@ -33,6 +34,13 @@ pub(crate) struct Reader<'a> {
     pub devices: &'a mut Devices,
     pub connection: &'a Connection,
     pub suspension: &'a Suspension,
+}
+
+impl Resource {
+    pub(crate) fn reader(&mut self) -> Reader<'_> {
+        let Self { ctx, devices, connection, suspension, .. } = self;
+        Reader { ctx, devices, connection, suspension }
+    }
 }
 
 impl Reader<'_> {

@@ -10,12 +10,12 @@ use units::SectorRange;
 use crate::device::Device;
 use crate::event::{Action, IoFault, Level, Payload, Tag};
 use crate::handlers::Handler;
-use crate::jobs::DiskFailures;
 use crate::metadata::disk::BLOCK_SECTORS;
 use crate::metadata::lost_sectors::merged;
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::io_error::CALL_HANDLER;
 use crate::request::unreadable::Finding;
+use crate::resource::Resource;
 use crate::verify::run::is_verifying;
 
 impl Device {
@@ -58,7 +58,7 @@ impl Device {
     }
 }
 
-impl DiskFailures<'_> {
+impl Resource {
     /// Handles a failed read on a disk that stays attached. Probes find the blocks, and a superblock write tests the
     /// disk as a whole.
     pub(crate) fn kept_disk_failed_read(&mut self, volume: u16, range: SectorRange) {
@@ -78,7 +78,7 @@ impl DiskFailures<'_> {
     }
 
     /// Reads the next block that may be unreadable, or may have recovered.
-    pub(crate) fn probe_if_due(&mut self, volume: u16) {
+    pub(crate) fn probe_disk_if_due(&mut self, volume: u16) {
         let device = &mut self.devices[volume];
         let size_sectors = device.size_sectors();
         let Some(disk) = &mut device.disk else { return };
@@ -89,7 +89,7 @@ impl DiskFailures<'_> {
         self.ctx.out.push(Action::Read { tag, volume, range });
     }
 
-    pub(super) fn probe_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
+    pub(super) fn disk_probe_done(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         self.ctx.out.push(Action::Release { payload: Payload(tag.0) });
         let device = &mut self.devices[volume];
         let minor = device.minor();

@@ -5,13 +5,13 @@ use drbd_format::names::Role;
 use units::{SECTOR_BYTES, SectorRange};
 
 use crate::event::{IoRequest, IoRequestId, Payload, RequestError};
-use crate::jobs::Submitter;
 use crate::request::app_requests::QueuedRequest;
 use crate::request::fragment::WriteKind;
 use crate::request::peer_write::DISCARD_BYTES_MAX;
 use crate::request::write::split_at_extents;
+use crate::resource::Resource;
 
-impl Submitter<'_> {
+impl Resource {
     pub(crate) fn submit(
         &mut self,
         volume: u16,
@@ -32,7 +32,7 @@ impl Submitter<'_> {
     /// expired.
     pub(crate) fn start_queued_requests(&mut self, volume: u16) {
         let permitted = self.suspension.lease().allows(self.ctx.now);
-        let waits = self.suspension.reasons().any() || self.waiters.is_detaching(self.connection, volume);
+        let waits = self.suspension.reasons().any() || self.waiters.is_detaching(&self.connection, volume);
         loop {
             let device = &mut self.devices[volume];
             if !device.is_stable() || waits {
@@ -59,13 +59,7 @@ impl Submitter<'_> {
         match op {
             IoRequest::Read(range) => self.reader().begin_read(volume, request, range),
             IoRequest::Write { range, fua } => {
-                self.writer().begin_write(
-                    volume,
-                    request,
-                    payload,
-                    WriteKind::Write { fua },
-                    [range].into_iter(),
-                );
+                self.begin_write(volume, request, payload, WriteKind::Write { fua }, [range].into_iter());
             }
             IoRequest::Flush => self.flusher().begin_flush(volume, Some(request)),
             IoRequest::Discard(range) => self.begin_zeroing(volume, request, WriteKind::Discard, range),
@@ -81,6 +75,6 @@ impl Submitter<'_> {
         let slots: Option<u32> = self.devices[volume].disk.as_ref().map(|disk| disk.superblock.al_extents);
         let extents =
             u64::from(slots.unwrap_or(0) / 2).clamp(1, DISCARD_BYTES_MAX / SECTOR_BYTES / EXTENT_SECTORS);
-        self.writer().begin_write(volume, request, None, kind, split_at_extents(range, extents));
+        self.begin_write(volume, request, None, kind, split_at_extents(range, extents));
     }
 }

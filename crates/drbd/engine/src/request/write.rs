@@ -11,13 +11,13 @@ use units::SectorRange;
 use crate::connection::protocol_version::ID_SYNCER;
 use crate::connection::transfer_log::SentWrite;
 use crate::event::{Action, IoFault, IoRequestId, Payload, RequestError, Slice, Tag};
-use crate::jobs::Writer;
 use crate::metadata::activity_log::Extents;
 use crate::metadata::waiters::{DurableWaiter, OnDurable};
 use crate::request::disk_ops::DiskOpKind;
 use crate::request::fragment::{IoState, WriteFragment, WriteKind};
 use crate::request::range_locks::LockOwner;
 use crate::request::write_packets::{WritePackets, discard_sectors_max, pieces};
+use crate::resource::Resource;
 
 /// Splits a range at the multiples of `extents` extents.
 pub(crate) fn split_at_extents(range: SectorRange, extents: u64) -> impl Iterator<Item = SectorRange> {
@@ -32,7 +32,7 @@ pub(crate) fn split_at_extents(range: SectorRange, extents: u64) -> impl Iterato
     })
 }
 
-impl Writer<'_> {
+impl Resource {
     pub(super) fn begin_write(
         &mut self,
         volume: u16,
@@ -41,7 +41,7 @@ impl Writer<'_> {
         kind: WriteKind,
         ranges: impl Iterator<Item = SectorRange>,
     ) {
-        self.congestion().check(volume);
+        self.check_congestion(volume);
         let device = &mut self.devices[volume];
         if !device.state().has_current_data() {
             self.ctx.fail_request(volume, request, payload, RequestError::Io);
@@ -145,7 +145,7 @@ impl Writer<'_> {
         if !is_local {
             // The range lock covers only the local disk. Holding it for the peer's answer could deadlock with a
             // write of the peer to the same range.
-            self.locks().unlock(volume, range);
+            self.unlock_range(volume, range);
         }
         self.finish_fragment_if_done(volume, tag);
     }
@@ -159,9 +159,9 @@ impl Writer<'_> {
         device.release_extents(extents, self.ctx.now);
         match outcome {
             Ok(()) => device.mark_written(range),
-            Err(IoFault) => self.disk_failures().data_io_failed(volume, range),
+            Err(IoFault) => self.data_io_failed(volume, range),
         }
-        self.locks().unlock(volume, range);
+        self.unlock_range(volume, range);
         self.finish_fragment_if_done(volume, tag);
     }
 
@@ -177,16 +177,14 @@ impl Writer<'_> {
             if outcome == IoState::Failed && inside {
                 device.set_out_of_sync(range);
                 if ack.block_id == ID_SYNCER {
-                    self.volume_jobs().resync(volume, |resync| resync.block_failed(range));
+                    self.step_resync(volume, |resync| resync.block_failed(range));
                 }
             }
             return;
         };
         let acked = SectorRange::new(ack.sector, u64::from(ack.blksize) / 512);
         if !fragment.record_ack(acked, outcome == IoState::Failed) {
-            return self
-                .teardown()
-                .protocol_error("an acknowledgement does not match the range of its write");
+            return self.protocol_error("an acknowledgement does not match the range of its write");
         }
         if outcome == IoState::Failed {
             device.set_out_of_sync(acked);
@@ -228,7 +226,7 @@ impl Writer<'_> {
             device.exposed.mark_overtaken();
         }
         device.release_extents(fragment.owned_extents(), self.ctx.now);
-        self.locks().release_gate(volume, fragment.range());
+        self.release_gate(volume, fragment.range());
         if is_last {
             self.complete_or_hold_write(volume, fragment.request());
         }

@@ -5,12 +5,12 @@ use drbd_format::wire::Packet;
 
 use crate::device::Device;
 use crate::event::{Action, IoFault, Tag};
-use crate::jobs::ResyncStarter;
 use crate::request::disk_ops::DiskOpKind;
+use crate::resource::Resource;
 use crate::state::State;
 use crate::state::pending_change::PendingStateChange;
 
-impl ResyncStarter<'_> {
+impl Resource {
     /// Merges one packet of the peer's bitmap into the local bitmap, and advances the state after the last
     /// packet.
     pub(crate) fn bitmap_received(&mut self, volume: u16, packet: &Packet) {
@@ -27,13 +27,13 @@ impl ResyncStarter<'_> {
         match device.resync_setup.receive_bitmap(&mut disk.bitmap, packet, &agreed) {
             Err(malformed) => {
                 let text = malformed.to_string();
-                self.teardown().protocol_error(&text);
+                self.protocol_error(&text);
             }
             Ok(false) => {}
             Ok(true) if conn == C::WFBitMapT => {
                 self.send_bitmap(volume);
                 let state = self.devices[volume].state();
-                self.transitions().apply(volume, State { conn: C::WFSyncUUID, ..state });
+                self.apply_state_change(volume, State { conn: C::WFSyncUUID, ..state });
             }
             Ok(true) => self.begin_resync(volume, C::SyncSource),
         }
@@ -70,7 +70,7 @@ impl ResyncStarter<'_> {
         }
         // A node in state Behind was told which blocks it missed, so it needs no bitmap exchange.
         if !matches!(device.state().conn, C::WFSyncUUID | C::Behind) {
-            return self.teardown().protocol_error("unexpected SyncUUID packet in this connection state");
+            return self.protocol_error("unexpected SyncUUID packet in this connection state");
         }
         let role = device.state().role;
         if let Some(disk) = &mut device.disk {
@@ -89,7 +89,7 @@ impl ResyncStarter<'_> {
         outcome: Result<(), IoFault>,
     ) {
         if outcome.is_err() {
-            return self.disk_failures().disk_failed(volume);
+            return self.disk_failed(volume);
         }
         let awaited = |d: &Device| d.state().conn == C::WFBitMapS && d.resync_setup.awaits_bitmap_write(tag);
         if awaited(&self.devices[volume]) {

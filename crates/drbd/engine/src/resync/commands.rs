@@ -13,14 +13,14 @@ use units::SectorRange;
 use crate::admin::refusal::{refused, unknown_on_peer};
 use crate::connection::protocol_version::PROTOCOL_SKIP_INITIAL_SYNC;
 use crate::event::CommandId;
-use crate::jobs::ResyncCommands;
 use crate::metadata::generations::{Generations, JUST_CREATED};
 use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
+use crate::resource::Resource;
 use crate::state::State;
 use crate::state::pending_change::PendingStateChange;
 
-impl ResyncCommands<'_> {
+impl Resource {
     /// Handles the `pause-sync` and `resume-sync` commands.
     pub(crate) fn pause_sync(&mut self, ticket: CommandId, volume: u16, paused: bool) {
         let state = self.devices[volume].state();
@@ -34,13 +34,13 @@ impl ResyncCommands<'_> {
             return self.ctx.reply(ticket, Err(refused(error_code)));
         }
         let next = State { user_isp: paused, ..state };
-        let primaries = self.devices.primaries(self.connection);
+        let primaries = self.devices.primaries(&self.connection);
         if let Err(error_code) =
             state.check(State::sanitized(next), primaries, self.connection.is_exchanging_state())
         {
             return self.ctx.reply(ticket, Err(refused(error_code)));
         }
-        self.transitions().apply(volume, next);
+        self.apply_state_change(volume, next);
         self.ctx.reply(ticket, Ok(Vec::new()));
     }
 
@@ -48,7 +48,7 @@ impl ResyncCommands<'_> {
     pub(crate) fn set_resync_dependency_pause(&mut self, volume: u16, waits: bool) {
         // The notice comes from another resource's thread, and may arrive after the volume was removed.
         let Some(state) = self.devices.state(volume) else { return };
-        self.transitions().apply(volume, State { aftr_isp: waits, ..state });
+        self.apply_state_change(volume, State { aftr_isp: waits, ..state });
     }
 
     /// Returns the state that [`Self::invalidate`] asks for, or the reason to refuse it.
@@ -76,7 +76,7 @@ impl ResyncCommands<'_> {
             let detail = format!("this node's disk is {}, the peer's is {}", os.disk, os.pdsk);
             return Err(Refusal { code: error_code, detail });
         }
-        let primaries = self.devices.primaries(self.connection);
+        let primaries = self.devices.primaries(&self.connection);
         os.check(State::sanitized(ns), primaries, self.connection.is_exchanging_state()).map_err(refused)?;
         Ok(ns)
     }
@@ -96,7 +96,7 @@ impl ResyncCommands<'_> {
         let device = &mut devices[volume];
         device.set_all_out_of_sync();
         device.write_bitmap(ctx, DiskOpKind::BitmapPages);
-        self.transitions().apply(volume, ns);
+        self.apply_state_change(volume, ns);
         self.metadata_writer().when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }
 
@@ -107,13 +107,13 @@ impl ResyncCommands<'_> {
         self.connection.pending_change = Some(PendingStateChange::Resync { ticket, volume, side });
         let mask = StateWord(31 << 4);
         let val = StateWord(u32::from(side.0) << 4);
-        self.connection.send(self.ctx, volume, Packet::StateChgReq { mask, val }, None);
+        self.connection.send(&mut self.ctx, volume, Packet::StateChgReq { mask, val }, None);
     }
 
     /// Handles the peer's reply to a request for a full resync.
     pub(crate) fn resync_reply_received(&mut self, ticket: CommandId, volume: u16, side: C, reply: i32) {
         let os = self.devices[volume].state();
-        let primaries = self.devices.primaries(self.connection);
+        let primaries = self.devices.primaries(&self.connection);
         let ns = State::sanitized(State { conn: side, ..os });
         // If a handshake started a resync in the same direction meanwhile, the full resync replaces it: the
         // peer will send no bitmap.
@@ -127,7 +127,7 @@ impl ResyncCommands<'_> {
         if !overtaken && let Err(error_code) = os.check(ns, primaries, false) {
             return self.ctx.reply(ticket, Err(unknown_on_peer(error_code)));
         }
-        self.transitions().apply(volume, ns);
+        self.apply_state_change(volume, ns);
         self.ctx.reply(ticket, Ok(Vec::new()));
     }
 
@@ -178,7 +178,7 @@ impl ResyncCommands<'_> {
                 disk.mark_dirty();
                 device.uuid_exchange.assume_peer_has(Generations([disk.uuids.current(), 0, 0, 0]));
             }
-            self.transitions().apply(volume, State { disk: D::UpToDate, pdsk: D::UpToDate, ..state });
+            self.apply_state_change(volume, State { disk: D::UpToDate, pdsk: D::UpToDate, ..state });
         }
         self.metadata_writer().when_durable(volume, OnDurable::Reply { ticket, warnings: Vec::new() });
     }

@@ -10,7 +10,7 @@ use drbd_format::names::ConnectionState as C;
 
 use crate::device::Device;
 use crate::event::IoRequestId;
-use crate::jobs::Writer;
+use crate::resource::Resource;
 
 /// What a sync target waits for after it has reported the end of a resync, and the writes that it holds back.
 ///
@@ -56,7 +56,7 @@ impl Device {
     }
 }
 
-impl Writer<'_> {
+impl Resource {
     /// Completes a finished write, or holds it until the peer confirms it if a repeated resync could undo it.
     pub(crate) fn complete_or_hold_write(&mut self, volume: u16, request: IoRequestId) {
         let Self { devices, ctx, connection, .. } = self;

@@ -5,15 +5,15 @@ use drbd_format::names::{ConnectionState as C, DiskState as D};
 use crate::admin::running_handlers::Continuation;
 use crate::event::{IoFault, Tag};
 use crate::handlers::{Handler, HandlerRun};
-use crate::jobs::ResyncStarter;
 use crate::metadata::disk::Disk;
 use crate::metadata::waiters::OnDurable;
 use crate::request::disk_ops::DiskOpKind;
+use crate::resource::Resource;
 use crate::resync::savings::Savings;
 use crate::resync::session::Resync;
 use crate::state::State;
 
-impl ResyncStarter<'_> {
+impl Resource {
     /// Runs the `before-resync-source` or `before-resync-target` handler. The resync starts if the handler
     /// allows it.
     pub(crate) fn begin_resync(&mut self, volume: u16, side: C) {
@@ -24,7 +24,7 @@ impl ResyncStarter<'_> {
         let request = self.handler_runner().call_then(handler, Some(volume), Continuation::Resync { volume });
         match request {
             Some(run) => self.devices[volume].resync_setup.await_handler(run),
-            None => self.teardown().lose_connection(C::ProtocolError),
+            None => self.lose_connection(C::ProtocolError),
         }
     }
 
@@ -51,7 +51,7 @@ impl ResyncStarter<'_> {
             _ => {
                 let text = format!("{name} handler returned {status}, dropping connection.");
                 self.ctx.info(text);
-                return self.teardown().go_standalone();
+                return self.go_standalone();
             }
         }
         if handler == Handler::BeforeResyncTarget {
@@ -86,7 +86,7 @@ impl ResyncStarter<'_> {
 
     fn enter_resync(&mut self, volume: u16, side: C) {
         // An earlier resync may be left over from before the source pulled ahead.
-        self.volume_jobs().resync(volume, |resync| resync.abort());
+        self.step_resync(volume, |resync| resync.abort());
         let now = self.ctx.now;
         let device = &mut self.devices[volume];
         let left = device.dirty_blocks();
@@ -99,14 +99,14 @@ impl ResyncStarter<'_> {
             C::SyncTarget => next.disk = D::Inconsistent,
             _ => next.pdsk = D::Inconsistent,
         }
-        self.transitions().apply(volume, next);
+        self.apply_state_change(volume, next);
         let device = &mut self.devices[volume];
         let conn = device.state().conn;
         let kib = left * 4;
         self.ctx.info(format_args!("Began resync as {conn} (will sync {kib} KB [{left} bits set])."));
         if matches!(conn, C::SyncTarget | C::PausedSyncT) {
             let device = &mut self.devices[volume];
-            let job = device.write_bitmap(self.ctx, DiskOpKind::BitmapBeforeResync);
+            let job = device.write_bitmap(&mut self.ctx, DiskOpKind::BitmapBeforeResync);
             if let Some(resync) = &mut device.resync.running {
                 resync.await_initial_bitmap(job);
             }
@@ -122,7 +122,7 @@ impl ResyncStarter<'_> {
         outcome: Result<(), IoFault>,
     ) {
         if outcome.is_err() {
-            return self.disk_failures().disk_failed(volume);
+            return self.disk_failed(volume);
         }
         // This superblock version includes the change to Inconsistent.
         self.metadata_writer().write_superblock(volume);
@@ -151,7 +151,7 @@ impl ResyncStarter<'_> {
         outcome: Result<(), IoFault>,
     ) {
         if outcome.is_err() {
-            return self.disk_failures().disk_failed(volume);
+            return self.disk_failed(volume);
         }
         let device = &mut self.devices[volume];
         if !device.resync_setup.awaits_bitmap_write(tag) {
@@ -162,7 +162,7 @@ impl ResyncStarter<'_> {
             C::StartingSyncT => {
                 let early = device.resync_setup.take_postponed_sync_uuid();
                 let next = State { conn: C::WFSyncUUID, ..device.state() };
-                self.transitions().apply(volume, next);
+                self.apply_state_change(volume, next);
                 if let Some(uuid) = early {
                     self.sync_uuid_received(volume, uuid);
                 }

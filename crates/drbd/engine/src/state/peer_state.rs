@@ -5,9 +5,9 @@ use drbd_format::wire::{StateWord, UuidFlags, Uuids};
 
 use crate::connection::protocol_version::PROTOCOL_SKIP_INITIAL_SYNC;
 use crate::event::Level;
-use crate::jobs::StateExchange;
 use crate::metadata::generations::JUST_CREATED;
 use crate::request::disk_ops::DiskOpKind;
+use crate::resource::Resource;
 use crate::state::State;
 use crate::state::sync_handshake::Mismatch;
 
@@ -18,12 +18,12 @@ fn is_stale_target(word: StateWord) -> bool {
     is_target && matches!(word.disk(), D::Outdated | D::Consistent)
 }
 
-impl StateExchange<'_> {
+impl Resource {
     /// Disconnects a diskless Primary from a peer whose data is not the generation that applications have
     /// seen.
     fn refuse_wrong_generation(&mut self, exposed: u64) {
         self.ctx.log(Level::Error, format_args!("Can only connect to data with current UUID={exposed:016X}"));
-        self.teardown().go_standalone();
+        self.go_standalone();
     }
 
     /// Ends a Primary's wait for fencing, because the peer has continued without this volume's disk meanwhile. Fencing
@@ -32,9 +32,9 @@ impl StateExchange<'_> {
         let text = "the peer has continued while this Primary was suspended; its I/O now fails. Unmount and demote \
                     it, and connect both nodes";
         self.ctx.log(Level::Error, text);
-        self.suspender().fail_io();
+        self.fail_io();
         let outdated = State { disk: D::Outdated, ..self.devices[volume].state() };
-        self.transitions().apply(volume, outdated);
+        self.apply_state_change(volume, outdated);
     }
 
     /// Starts a new generation before a resync to a disk that replaces another. Two Secondaries start none when a
@@ -67,7 +67,7 @@ impl StateExchange<'_> {
         let is_newer = |compared: Uuids| compared.current & !1 != uuids.current & !1;
         if device.state().conn == C::WFBitMapS && device.uuid_exchange.peer().is_some_and(is_newer) {
             self.ctx.info("the peer's current UUID has changed since the handshake; reconnecting");
-            return self.teardown().lose_connection(C::NetworkFailure);
+            return self.lose_connection(C::NetworkFailure);
         }
         let skip = uuids.flags.0 & UuidFlags::SKIP_INITIAL_SYNC != 0
             && device.state().conn == C::Connected
@@ -89,9 +89,9 @@ impl StateExchange<'_> {
                 disk.uuids.0[1] = 0;
                 disk.mark_dirty();
             }
-            device.write_bitmap(self.ctx, DiskOpKind::BitmapPages);
+            device.write_bitmap(&mut self.ctx, DiskOpKind::BitmapPages);
             self.ctx.info("Accepted new current UUID, preparing to skip initial sync");
-            self.transitions().apply(volume, State { disk: D::UpToDate, pdsk: D::UpToDate, ..state });
+            self.apply_state_change(volume, State { disk: D::UpToDate, pdsk: D::UpToDate, ..state });
             // The last state that the peer received may predate this change.
             let Self { devices, ctx, connection, .. } = self;
             let device = &devices[volume];
@@ -104,7 +104,7 @@ impl StateExchange<'_> {
         // The target had begun the resync when it sent the refused request, so this state is from after its end.
         let is_incomplete = word.conn() == C::Connected && word.disk() == D::Inconsistent;
         if is_incomplete && self.devices[volume].resync.has_postponed_blocks() {
-            self.volume_jobs().resync(volume, |resync| resync.target_gave_up());
+            self.step_resync(volume, |resync| resync.target_gave_up());
         }
         let device = &mut self.devices[volume];
         let os = device.state();
@@ -138,8 +138,8 @@ impl StateExchange<'_> {
                 peer_disk = D::Inconsistent;
             } else if os.conn >= C::SyncSource && word.conn() == C::Connected {
                 // The target reports that the resync has finished.
-                let is_detaching = self.waiters.is_detaching(self.connection, volume);
-                return self.volume_jobs().resync(volume, |resync| resync.end_reported(is_detaching));
+                let is_detaching = self.waiters.is_detaching(&self.connection, volume);
+                return self.step_resync(volume, |resync| resync.end_reported(is_detaching));
             }
         }
         if os.conn == C::VerifyT
@@ -148,7 +148,7 @@ impl StateExchange<'_> {
             && peer_disk == D::UpToDate
         {
             // The source has stopped the verify before the end of the device.
-            return self.volume_jobs().verify(volume, |verify| verify.finish());
+            return self.step_verify(volume, |verify| verify.finish());
         }
         if os.pdsk == D::UpToDate
             && peer_disk == D::Inconsistent
@@ -186,7 +186,7 @@ impl StateExchange<'_> {
             let text = "Aborting Connect, this disk is Outdated and the peer has none; attach the peer's disk and \
                         connect, or give up its data with `primary --force`";
             self.ctx.log(Level::Error, text);
-            return self.teardown().go_standalone();
+            return self.go_standalone();
         }
         let mut ns = os;
         if ns.conn == C::WFReportParams {
@@ -231,7 +231,7 @@ impl StateExchange<'_> {
                 Err(mismatch) if os.disk == D::Negotiating => {
                     self.devices[volume].attach_mismatch = Some(mismatch);
                     self.ctx.info("the disk's data cannot be reconciled with the peer's; detaching");
-                    return self.disk_failures().drop_disk(volume);
+                    return self.drop_disk(volume);
                 }
                 Err(_) if word.disk() == D::Negotiating => {
                     self.ctx.log(Level::Error, "Disk attach process on the peer node was aborted.");
@@ -245,7 +245,7 @@ impl StateExchange<'_> {
                 }
                 // After a dry run, the peer will connect again for real.
                 Err(_) if self.connection.handshake.is_peer_tentative() => {
-                    return self.teardown().lose_connection(C::ProtocolError);
+                    return self.lose_connection(C::ProtocolError);
                 }
                 Err(mismatch) => {
                     if mismatch == Mismatch::Superseded && self.suspension.reasons().fencing {
@@ -279,19 +279,19 @@ impl StateExchange<'_> {
             // may have lost power. (Or a late handler only outdated it. Upstream assumes that, and loses the
             // writes if it is wrong.)
             self.ctx.log(Level::Error, "Aborting Connect, can not thaw IO with an only Consistent peer");
-            self.suspender().clear_user_suspension();
-            self.suspender().give_up_peer();
-            return self.teardown().lose_connection(C::ProtocolError);
+            self.clear_user_suspension();
+            self.give_up_peer();
+            return self.lose_connection(C::ProtocolError);
         }
         if os.conn < C::Connected && ns.conn == C::WFBitMapS {
             // A crashed Primary may have lost what it acknowledged, and its activity log covers only its own writes.
-            self.suspender().mark_frozen_out_of_sync(volume);
+            self.mark_frozen_out_of_sync(volume);
             if may_have_crashed && is_due {
                 // The suspended writes are about to complete on this disk alone. With equal UUIDs, the crashed node
                 // would be the source (rule 40) if this one were demoted and disconnected before the resync starts.
                 self.ctx.info("the peer has crashed; reconnecting with a new current UUID");
-                self.suspender().give_up_peer();
-                return self.teardown().lose_connection(C::NetworkFailure);
+                self.give_up_peer();
+                return self.lose_connection(C::NetworkFailure);
             }
         }
         let device = &self.devices[volume];
@@ -304,11 +304,11 @@ impl StateExchange<'_> {
             // resends the pending writes, but it misses the completed ones.)
             self.ctx.log(Level::Error, "Aborting Connect, the peer may lack what it acknowledged");
             self.uuid_rotator().new_current_generation(volume);
-            return self.teardown().lose_connection(C::ProtocolError);
+            return self.lose_connection(C::ProtocolError);
         }
         let ns = State::sanitized(device.resync_setup.resolve_aborted_growth(ns));
         if os.conn < C::Connected && ns.conn >= C::Connected {
-            let primaries = self.devices.primaries(self.connection);
+            let primaries = self.devices.primaries(&self.connection);
             if let Err(error_code) = os.check(ns, primaries, true) {
                 let text = format!("State change failed: ({error_code})");
                 self.ctx.log(Level::Error, text);
@@ -316,17 +316,18 @@ impl StateExchange<'_> {
                     // The other Primary needs the connection a little longer, to find out whether it is superseded.
                     return self.connection.fail_handshake(self.ctx.now);
                 }
-                return self.teardown().go_standalone();
+                return self.go_standalone();
             }
             self.connection.established();
         }
-        self.transitions().apply(volume, ns);
+        self.apply_state_change(volume, ns);
         if ns.disk == D::Failed {
-            self.disk_failures().drop_disk(volume);
+            self.drop_disk(volume);
         }
         // The peer's state can overtake its consent to a detach. A reply would present the disk as usable again,
         // and the peer would start a second handshake.
-        let is_detach_agreed = word.pdsk() == D::Failed && self.waiters.is_detaching(self.connection, volume);
+        let is_detach_agreed =
+            word.pdsk() == D::Failed && self.waiters.is_detaching(&self.connection, volume);
         // A target whose source finished first has only the sync UUID, which is about to become obsolete, so
         // it sends nothing. (Upstream sends that UUID, and the source adopts it if it later becomes a
         // target.)
@@ -344,7 +345,7 @@ impl StateExchange<'_> {
             device.send_state(ctx, connection);
         }
         // `--discard-my-data` and `--tentative` apply to the first comparison of every volume.
-        if !self.devices.is_exchanging_state(self.connection) {
+        if !self.devices.is_exchanging_state(&self.connection) {
             self.connection.clear_connect_params();
         }
     }

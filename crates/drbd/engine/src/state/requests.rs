@@ -6,22 +6,22 @@ use drbd_format::wire::{Packet, StateWord};
 
 use crate::connection::protocol_version::PROTOCOL_VOLUMES;
 use crate::event::Level;
-use crate::jobs::StateRequests;
 use crate::metadata::waiters::OnDurable;
+use crate::resource::Resource;
 use crate::state::pending_change::PendingStateChange;
 use crate::state::{State, mirrored};
 use crate::verify::commands::verify_error;
 use crate::verify::run::is_verifying;
 
-impl StateRequests<'_> {
+impl Resource {
     /// Validates and applies a state change that the peer requests, and replies (`receive_req_state`).
     pub(crate) fn state_change_request_received(&mut self, volume: u16, mask: StateWord, val: StateWord) {
         if self.is_legacy_disconnect_request(val) {
-            return self.disconnector().disconnect_request_received(mask, val);
+            return self.disconnect_request_received(mask, val);
         }
         let concurrent = self.connection.sockets.resolves_conflicts()
             && self.connection.pending_change.as_ref().is_some_and(|pending| pending.conflicts_with(volume));
-        let primaries = self.devices.primaries(self.connection);
+        let primaries = self.devices.primaries(&self.connection);
         let is_exchanging_state = self.connection.is_exchanging_state();
         let device = &self.devices[volume];
         let os = device.state();
@@ -43,7 +43,7 @@ impl StateRequests<'_> {
         // local state.
         let starts_sync_or_verify = matches!(val.conn, C::StartingSyncS | C::StartingSyncT | C::VerifyT);
         let verify_fault =
-            is_verifying(val.conn).then(|| verify_error(self.connection, os, val.conn)).flatten();
+            is_verifying(val.conn).then(|| verify_error(&self.connection, os, val.conn)).flatten();
         let is_unsupported = (mask.conn != C::StandAlone && !starts_sync_or_verify)
             || (mask.disk != D::Diskless && val.disk != D::Outdated);
         // The peer wrongly considers the local disk UpToDate, or it would not ask to detach.
@@ -73,7 +73,7 @@ impl StateRequests<'_> {
             && ns.peer == Role::Primary
             && device.disk.as_ref().is_some_and(|disk| disk.sync.is_resync_end_pending());
         if reply == code::SUCCESS {
-            self.transitions().apply(volume, ns);
+            self.apply_state_change(volume, ns);
             if must_wait {
                 let incarnation = self.connection.incarnation();
                 return self
@@ -81,13 +81,13 @@ impl StateRequests<'_> {
                     .when_durable(volume, OnDurable::AgreeToPromotion { incarnation });
             }
         }
-        self.connection.send_meta(self.ctx, volume, Packet::StateChgReply(reply));
+        self.connection.send_meta(&mut self.ctx, volume, Packet::StateChgReply(reply));
     }
 
     /// Sends the deferred consent to the peer's promotion, if the connection that asked for it still exists.
     pub(crate) fn agree_to_promotion(&mut self, volume: u16, incarnation: u64) {
         if incarnation == self.connection.incarnation() {
-            self.connection.send_meta(self.ctx, volume, Packet::StateChgReply(code::SUCCESS));
+            self.connection.send_meta(&mut self.ctx, volume, Packet::StateChgReply(code::SUCCESS));
         }
     }
 
@@ -95,7 +95,7 @@ impl StateRequests<'_> {
         if self.connection.agreed().protocol < PROTOCOL_VOLUMES
             && matches!(self.connection.pending_change, Some(PendingStateChange::Disconnect { .. }))
         {
-            return self.disconnector().disconnect_reply_received(reply);
+            return self.disconnect_reply_received(reply);
         }
         // The peer's reason goes to the log. The command only reports that the peer refused (`got_RqSReply`).
         let reply = if reply < code::SUCCESS {
@@ -107,18 +107,18 @@ impl StateRequests<'_> {
         };
         match self.connection.pending_change.take() {
             Some(PendingStateChange::Primary(promotion)) if promotion.volume == volume => {
-                self.roles().promotion_reply_received(promotion, reply);
+                self.promotion_reply_received(promotion, reply);
             }
             Some(PendingStateChange::Resync { ticket, volume: pending, side: C::VerifyS })
                 if pending == volume =>
             {
-                self.verify_commands().reply_received(ticket, volume, reply);
+                self.verify_reply_received(ticket, volume, reply);
             }
             Some(PendingStateChange::Detach { ticket, volume: pending }) if pending == volume => {
-                self.detacher().detach_reply_received(ticket, volume, reply);
+                self.detach_reply_received(ticket, volume, reply);
             }
             Some(PendingStateChange::Resync { ticket, volume: pending, side }) if pending == volume => {
-                self.resync_commands().resync_reply_received(ticket, volume, side, reply);
+                self.resync_reply_received(ticket, volume, side, reply);
             }
             other => self.connection.pending_change = other,
         }

@@ -12,9 +12,9 @@ use crate::admin::fencing::STONITH;
 use crate::connection::transfer_log::SentWrite;
 use crate::device::Device;
 use crate::event::{CommandId, RequestError, Tag};
-use crate::jobs::Suspender;
 use crate::metadata::activity_log::Extents;
 use crate::metadata::waiters::OnDurable;
+use crate::resource::Resource;
 use crate::state::State;
 use crate::state::suspended::{Suspended, SuspendedIoPolicy, WriteLease};
 use crate::time::Instant;
@@ -32,7 +32,7 @@ fn is_primary_without_data(state: State) -> bool {
     state.role == Role::Primary && state.disk < D::UpToDate && state.pdsk < D::UpToDate
 }
 
-/// Everything that holds back application I/O. Only [`Suspender`] suspends and resumes it.
+/// Everything that holds back application I/O. Only this module suspends and resumes it.
 #[derive(Debug)]
 pub(crate) struct Suspension {
     reasons: Suspended,
@@ -104,7 +104,7 @@ impl Suspension {
     }
 }
 
-impl Suspender<'_> {
+impl Resource {
     /// Suspends I/O if a volume's change from `os` to `ns` requires it (`sanitize_state`).
     pub(super) fn suspend_if_due(&mut self, volume: u16, os: State, ns: State) {
         if self.role_changes.is_demoting(volume) {
@@ -235,7 +235,7 @@ impl Suspender<'_> {
                 if let Some(disk) = &mut device.disk {
                     disk.activity_log.release(fragment.owned_extents(), self.ctx.now);
                 }
-                self.writer().finish_fragment_if_done(volume, tag);
+                self.finish_fragment_if_done(volume, tag);
             }
         }
     }
@@ -250,7 +250,7 @@ impl Suspender<'_> {
                 if let Some(fragment) = self.devices[volume].requests.fragment_mut(tag) {
                     fragment.thaw();
                 }
-                self.writer().finish_fragment_if_done(volume, tag);
+                self.finish_fragment_if_done(volume, tag);
             }
         }
         self.flusher().finish_settled_flushes();

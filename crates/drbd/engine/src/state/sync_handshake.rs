@@ -4,6 +4,7 @@ use drbd_api::admin::NetOptions;
 use drbd_format::names::{ConnectionState as C, DiskState as D, Role};
 use drbd_format::wire::UuidFlags;
 
+use crate::admin::handlers::HandlerRunner;
 use crate::admin::running_handlers::Handlers;
 use crate::connection::Connection;
 use crate::context::Context;
@@ -11,6 +12,7 @@ use crate::devices::Devices;
 use crate::event::Level;
 use crate::handlers::Handler;
 use crate::metadata::generations::{Generations, UuidCompareInput, Verdict, descends_from, share_a_lineage};
+use crate::resource::Resource;
 use crate::state::split_brain::{SplitBrainInput, is_primary_victim, policy, recover};
 
 /// Why a comparison of two disks keeps them from being mirrored.
@@ -84,7 +86,19 @@ pub(crate) struct SyncHandshake<'a> {
     pub handlers: &'a mut Handlers,
 }
 
+impl Resource {
+    pub(crate) fn sync_handshake(&mut self) -> SyncHandshake<'_> {
+        let Self { ctx, devices, connection, handlers, .. } = self;
+        SyncHandshake { ctx, devices, connection, handlers }
+    }
+}
+
 impl SyncHandshake<'_> {
+    fn handler_runner(&mut self) -> HandlerRunner<'_> {
+        let Self { ctx, devices, connection, handlers } = self;
+        HandlerRunner { ctx, devices, connection, handlers }
+    }
+
     /// Compares the UUIDs and runs the handlers that the result calls for. Returns the next connection state.
     pub(super) fn run(&mut self, volume: u16, peer_role: Role, peer_disk: D) -> Result<C, Mismatch> {
         let mut calls = Vec::new();

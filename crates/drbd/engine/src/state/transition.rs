@@ -7,12 +7,12 @@ use crate::context::Context;
 use crate::device::Device;
 use crate::event::{Action, Level};
 use crate::handlers::Handler;
-use crate::jobs::Transitions;
+use crate::resource::Resource;
 use crate::state::State;
 use crate::verify::run::{is_verifying, supports_stop_sector};
 
 /// Permission to replace a device's state. Only this module can create one, so no state change can bypass
-/// the side effects of `Transitions::apply`.
+/// the side effects of `Resource::apply_state_change`.
 #[derive(Debug)]
 pub struct TransitionPermit(());
 
@@ -77,9 +77,9 @@ impl Device {
     }
 }
 
-impl Transitions<'_> {
+impl Resource {
     /// Sanitizes `next`, makes it the volume's state, and performs the side effects of the change.
-    pub(crate) fn apply(&mut self, volume: u16, next: State) {
+    pub(crate) fn apply_state_change(&mut self, volume: u16, next: State) {
         let device = &mut self.devices[volume];
         let os = device.state();
         let (next, unusable) = device.resolve_aborted_negotiation(next);
@@ -88,10 +88,10 @@ impl Transitions<'_> {
             return;
         }
         device.enter_state(ns, TransitionPermit(()));
-        self.suspender().suspend_if_due(volume, os, ns);
+        self.suspend_if_due(volume, os, ns);
         let device = &mut self.devices[volume];
-        log_state_change(self.ctx, device.minor(), os, ns);
-        device.report_resync_activity(self.ctx);
+        log_state_change(&mut self.ctx, device.minor(), os, ns);
+        device.report_resync_activity(&mut self.ctx);
         if os.disk == D::Inconsistent
             && os.pdsk == D::Inconsistent
             && os.peer == Role::Secondary
@@ -147,10 +147,10 @@ impl Transitions<'_> {
         if syncs(os.conn) && !syncs(ns.conn) {
             self.metadata_writer().write_dirty_bitmap(volume);
         }
-        self.resizer().resync_after_negotiation(volume);
+        self.resync_after_negotiation(volume);
         if unusable {
             self.ctx.log(Level::Error, "lost the connection while negotiating the disk's state");
-            self.disk_failures().drop_disk(volume);
+            self.drop_disk(volume);
         }
     }
 
@@ -173,18 +173,18 @@ impl Transitions<'_> {
         device.resync.connection_changed(ctx.now, ns.conn);
         let starts_sync = |conn: C| matches!(conn, C::StartingSyncS | C::StartingSyncT);
         if starts_sync(ns.conn) && !starts_sync(os.conn) {
-            self.resync_starter().prepare_full_resync(volume);
+            self.prepare_full_resync(volume);
         }
         let pulled_ahead = os.conn != C::Ahead && ns.conn == C::Ahead;
         // From here on writes set bits again, which a late acknowledgement of a resync block must not clear.
         if os.conn > C::Connected && (matches!(ns.conn, C::Connected | C::TearDown) || pulled_ahead) {
-            self.volume_jobs().resync(volume, |resync| resync.abort());
+            self.step_resync(volume, |resync| resync.abort());
         }
         if is_verifying(os.conn) && !is_verifying(ns.conn) {
-            self.volume_jobs().verify(volume, |verify| verify.clean_up());
+            self.step_verify(volume, |verify| verify.clean_up());
         }
         if os.conn == C::Connected && is_verifying(ns.conn) {
-            self.volume_jobs().verify(volume, |verify| verify.begin(ns.conn));
+            self.step_verify(volume, |verify| verify.begin(ns.conn));
         }
     }
 

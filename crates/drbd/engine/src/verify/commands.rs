@@ -11,7 +11,7 @@ use drbd_format::wire::{Packet, StateWord};
 use crate::admin::refusal::refused;
 use crate::connection::Connection;
 use crate::event::CommandId;
-use crate::jobs::VerifyCommands;
+use crate::resource::Resource;
 use crate::state::State;
 use crate::state::pending_change::PendingStateChange;
 
@@ -36,11 +36,17 @@ pub(crate) fn verify_error(connection: &Connection, os: State, conn: C) -> Optio
     (!is_whole).then_some(code::NO_UP_TO_DATE_DISK)
 }
 
-impl VerifyCommands<'_> {
+impl Resource {
     /// Handles the `verify` command. If a verify is already running, it gets the new stop sector.
-    pub(crate) fn start(&mut self, ticket: CommandId, volume: u16, start: Option<u64>, stop: Option<u64>) {
+    pub(crate) fn start_verify(
+        &mut self,
+        ticket: CommandId,
+        volume: u16,
+        start: Option<u64>,
+        stop: Option<u64>,
+    ) {
         let os = self.devices[volume].state();
-        if let Some(error_code) = verify_error(self.connection, os, C::VerifyS) {
+        if let Some(error_code) = verify_error(&self.connection, os, C::VerifyS) {
             return self.ctx.reply(ticket, Err(refused(error_code)));
         }
         let runs = os.conn == C::VerifyS;
@@ -56,14 +62,14 @@ impl VerifyCommands<'_> {
             Some(PendingStateChange::Resync { ticket, volume, side: C::VerifyS });
         let mask = StateWord(31 << 4);
         let val = StateWord(u32::from(C::VerifyS.0) << 4);
-        self.connection.send(self.ctx, volume, Packet::StateChgReq { mask, val }, None);
+        self.connection.send(&mut self.ctx, volume, Packet::StateChgReq { mask, val }, None);
     }
 
     /// Handles the peer's reply to a verify request.
-    pub(crate) fn reply_received(&mut self, ticket: CommandId, volume: u16, reply: i32) {
+    pub(crate) fn verify_reply_received(&mut self, ticket: CommandId, volume: u16, reply: i32) {
         let os = self.devices[volume].state();
         let refusal =
-            if reply < code::SUCCESS { Some(reply) } else { verify_error(self.connection, os, C::VerifyS) };
+            if reply < code::SUCCESS { Some(reply) } else { verify_error(&self.connection, os, C::VerifyS) };
         if let Some(error_code) = refusal {
             let Self { devices, ctx, connection, .. } = self;
             // A peer that agreed is already in `VerifyT`, and must learn that the verify did not start.
@@ -81,7 +87,7 @@ impl VerifyCommands<'_> {
                  To compare everything, verify with --start=0 once it has ended"
             )
         });
-        self.transitions().apply(volume, State { conn: C::VerifyS, ..os });
+        self.apply_state_change(volume, State { conn: C::VerifyS, ..os });
         self.ctx.reply(ticket, Ok(Vec::from_iter(warning)));
     }
 }
