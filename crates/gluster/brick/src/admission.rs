@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::Request;
+use gluster_format::fop::{DataChange, Request};
 use gluster_format::open_flags::{O_APPEND, O_RDWR, O_TRUNC, O_WRONLY};
 use rustix::io::Errno;
 
@@ -71,8 +71,7 @@ impl Admission {
         self.space.is_reserve_reached().then_some(Errno::NOSPC)
     }
 
-    /// Whether the request may allocate disk space. Internal operations are exempt, and so are those that
-    /// a mount has already acknowledged.
+    /// Whether the request may allocate disk space. Internal operations are exempt.
     fn allocates_space(&self, call: &Call<'_>, request: &Request<'_>) -> bool {
         let xdata = match request {
             Request::MkNod(r) => &r.xdata,
@@ -82,20 +81,20 @@ impl Admission {
             Request::Create(r) => &r.xdata,
             Request::SetXattr(r) => &r.xdata,
             Request::FSetXattr(r) => &r.xdata,
-            Request::CopyFileRange(r) => &r.xdata,
-            Request::Write(r) if !self.has_blocks(call, r.fd, r.offset, u64::from(r.size)) => &r.xdata,
-            Request::Fallocate(r) if !self.has_blocks(call, r.fd, r.offset, r.size) => &r.xdata,
-            Request::ZeroFill(r) if !self.has_blocks(call, r.fd, r.offset, r.size) => &r.xdata,
-            _ => return false,
+            _ => match request.data_change() {
+                Some(change) if change.may_take_space() && !self.has_blocks(call, &change) => change.xdata,
+                _ => return false,
+            },
         };
         !xdata.contains(INTERNAL_FOP)
     }
 
     /// Whether the open file has no holes and already covers the range.
-    fn has_blocks(&self, call: &Call<'_>, fd: i64, offset: u64, size: u64) -> bool {
-        let stat = call.client.fd_table.get(fd).and_then(|file| file.object().stat());
+    fn has_blocks(&self, call: &Call<'_>, change: &DataChange<'_>) -> bool {
+        let stat = call.client.fd_table.get(change.fd).and_then(|file| file.object().stat());
         stat.is_ok_and(|stat| {
-            offset.saturating_add(size) <= stat.st_size as u64 && stat.st_blocks * 512 >= stat.st_size
+            change.offset.saturating_add(change.size) <= stat.st_size as u64
+                && stat.st_blocks * 512 >= stat.st_size
         })
     }
 }
@@ -103,6 +102,7 @@ impl Admission {
 /// Whether a read-only brick must reject the request.
 fn violates_read_only(request: &Request<'_>) -> bool {
     match request {
+        _ if request.data_change().is_some() => true,
         Request::Open(r) => r.flags.intersects(O_WRONLY | O_RDWR),
         Request::XattrOp(r) => !is_zero(&r.values),
         Request::FXattrOp(r) => !is_zero(&r.values),
@@ -116,9 +116,6 @@ fn violates_read_only(request: &Request<'_>) -> bool {
                 | Request::Rename(_)
                 | Request::Link(_)
                 | Request::Create(_)
-                | Request::Truncate(_)
-                | Request::FTruncate(_)
-                | Request::Write(_)
                 | Request::SetXattr(_)
                 | Request::FSetXattr(_)
                 | Request::RemoveXattr(_)
@@ -126,10 +123,6 @@ fn violates_read_only(request: &Request<'_>) -> bool {
                 | Request::SetAttr(_)
                 | Request::FSetAttr(_)
                 | Request::FsyncDir(_)
-                | Request::Fallocate(_)
-                | Request::Discard(_)
-                | Request::ZeroFill(_)
-                | Request::CopyFileRange(_)
         ),
     }
 }
@@ -156,4 +149,28 @@ fn violates_worm(request: &Request<'_>) -> bool {
 fn is_zero(values: &Dict<'_>) -> bool {
     let bytes = values.pairs.iter().filter_map(|(_, value)| Value::as_bytes(value));
     bytes.flatten().all(|&byte| byte == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use gluster_format::fop::Open;
+
+    use super::*;
+    use crate::Policy;
+    use crate::test_brick::TestBrick;
+
+    #[test]
+    fn a_read_only_brick_refuses_a_reader_that_truncates() {
+        let Some(brick) =
+            TestBrick::new("a_read_only_brick_refuses_a_reader_that_truncates", Policy::default())
+        else {
+            return;
+        };
+        let file = brick.create("file");
+        assert_eq!(brick.write(file, b"kept"), Ok(4));
+        let brick = brick.reopen(Policy { is_read_only: true, ..Policy::default() });
+        let open = Request::Open(Open { gfid: file.gfid, flags: O_TRUNC, ..Open::default() });
+        assert_eq!(brick.call(&open), Err(Errno::ROFS));
+        assert_eq!(brick.content("file"), b"kept");
+    }
 }

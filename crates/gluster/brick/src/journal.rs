@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use gluster_format::fop::{Effect, Request};
 use gluster_format::journal::Record;
-use gluster_format::open_flags::O_TRUNC;
 use gluster_format::quota;
 use gluster_format::shard::FILE_SIZE;
 use parking_lot::Mutex;
@@ -66,20 +65,11 @@ fn changes_limit(request: &Request<'_>) -> bool {
 
 /// What a request may have changed, apart from the names in its footprint.
 fn inode_record(store: &Store, request: &Request<'_>) -> Option<Record> {
-    let range = |gfid, start: u64, length: u64| Record::Data(gfid, start, start.saturating_add(length));
+    if let Some(change) = request.data_change() {
+        let end = change.offset.saturating_add(change.size);
+        return Some(Record::Data(store.changed_file(&change)?, change.offset, end));
+    }
     Some(match request {
-        Request::Write(r) => range(r.gfid, r.offset, r.size.into()),
-        Request::Discard(r) => range(r.gfid, r.offset, r.size),
-        Request::ZeroFill(r) => range(r.gfid, r.offset, r.size),
-        Request::Fallocate(r) => range(r.gfid, r.offset, r.size),
-        Request::CopyFileRange(r) => range(r.to_gfid, r.to_offset, r.size.into()),
-        Request::Truncate(r) => range(r.gfid, r.offset, u64::MAX),
-        Request::FTruncate(r) => range(r.gfid, r.offset, u64::MAX),
-        Request::Open(r) if r.flags.intersects(O_TRUNC) => range(r.gfid, 0, u64::MAX),
-        // The name may have existed, with another gfid than the requested one.
-        Request::Create(r) if r.flags.intersects(O_TRUNC) => {
-            range(store.resolve(&r.parent, &r.name).ok()??, 0, u64::MAX)
-        }
         Request::XattrOp(r) if r.values.contains(FILE_SIZE) => Record::Attributes(r.gfid),
         Request::FXattrOp(r) if r.values.contains(FILE_SIZE) => Record::Attributes(r.gfid),
         Request::SetAttr(r) => Record::Attributes(r.gfid),

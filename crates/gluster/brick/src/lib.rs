@@ -9,8 +9,33 @@
 //!
 //! The process must run with umask 0, because clients send the mode and umask of each new file.
 //!
-//! A request passes `pipeline`, `lease_gate`, `executor` and `dispatch` to a handler in `ops`. The groups of modules
-//! below are layers: none uses a later one. `brick/assembly.rs` shows which parts each part can reach.
+//! # The stages of a request
+//!
+//! | In | Stage | Module |
+//! |---|---|---|
+//! | `compound` | The deferred requests and returned leases that precede it | `prelude` |
+//! | `pipeline` | Injected faults and statistics | `debugging` |
+//! | | Quota limits | `quota::limits` |
+//! | `lease_gate` | The barrier of a snapshot | `snapshot::barrier` |
+//! | | The start of a migration | `held_files` |
+//! | | Other clients' write delegations and leases | `leases` |
+//! | | The flush of a removed directory whose name it reuses | `removed_directories` |
+//! | | Mandatory locks | `mandatory` |
+//! | `executor` | Read-only, WORM, retention and `storage.reserve` | `admission` |
+//! | | The copy for a snapshot that is being taken | `snapshot` |
+//! | | The copy into the trash | `trash` |
+//! | | An arbiter's answer, which skips the next three | `ops::arbiter` |
+//! | | Quota accounting | `quota::accounting` |
+//! | `dispatch` | Signatures and damaged copies | `bitrot::guard` |
+//! | | The system calls | `ops` |
+//! | `executor` | Afterwards, the records for geo-replication | `journal`, `foreign_writes` |
+//!
+//! The stages learn what a request touches from `Request::footprint`, and which data it changes from
+//! `Request::data_change`.
+//!
+//! # Layout
+//!
+//! The groups of modules below are layers: none uses a later one. `brick/assembly.rs` shows which parts each part can reach.
 
 // Values, options and system calls.
 mod attributes;

@@ -6,8 +6,8 @@ mod tests;
 
 use std::sync::Arc;
 
-use gluster_format::fop::{ANONYMOUS_FD, Lk, LockKind, Request};
-use gluster_format::open_flags::{O_NONBLOCK, O_TRUNC};
+use gluster_format::fop::{DataChange, Lk, LockKind, Request};
+use gluster_format::open_flags::O_NONBLOCK;
 use gluster_format::{Gfid, brick};
 use parking_lot::RwLock;
 use rustix::io::{Errno, Result};
@@ -51,30 +51,18 @@ impl MandatoryLocking {
     /// The parts of files that a request reads or changes.
     fn accesses(&self, request: &Request<'_>) -> Vec<FileAccess> {
         let read = |gfid, fd, offset, size| FileAccess { gfid, fd, offset, size, is_write: false };
-        let write = |gfid, fd, offset, size| FileAccess { gfid, fd, offset, size, is_write: true };
-        let truncation = |gfid, offset| write(gfid, ANONYMOUS_FD, offset, u64::MAX);
-        match request {
+        let mut accesses = match request {
             Request::Read(r) => vec![read(r.gfid, r.fd, r.offset, r.size.into())],
-            Request::Write(r) => vec![write(r.gfid, r.fd, r.offset, r.size.into())],
-            Request::Discard(r) => vec![write(r.gfid, r.fd, r.offset, r.size)],
-            Request::ZeroFill(r) => vec![write(r.gfid, r.fd, r.offset, r.size)],
-            Request::Fallocate(r) => vec![write(r.gfid, r.fd, r.offset, r.size)],
-            Request::FTruncate(r) => vec![write(r.gfid, r.fd, r.offset, u64::MAX)],
-            Request::Truncate(r) => vec![truncation(r.gfid, r.offset)],
-            Request::Open(r) if r.flags.intersects(O_TRUNC) => vec![truncation(r.gfid, 0)],
-            Request::Create(r) if r.flags.intersects(O_TRUNC) => self
-                .store
-                .resolve(&r.parent, &r.name)
-                .into_iter()
-                .flatten()
-                .map(|gfid| truncation(gfid, 0))
-                .collect(),
-            Request::CopyFileRange(r) => vec![
-                read(r.gfid, r.fd, r.offset, r.size.into()),
-                write(r.to_gfid, r.to_fd, r.to_offset, r.size.into()),
-            ],
+            Request::CopyFileRange(r) => vec![read(r.gfid, r.fd, r.offset, r.size.into())],
             _ => Vec::new(),
+        };
+        if let Some(change) = request.data_change()
+            && let Some(gfid) = self.store.changed_file(&change)
+        {
+            let DataChange { fd, offset, size, .. } = change;
+            accesses.push(FileAccess { gfid, fd, offset, size, is_write: true });
         }
+        accesses
     }
 
     /// Executes a request unless a lock forbids it. Self-heal and rebalance are exempt.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use gluster_format::fop::{ANONYMOUS_FD, Request};
 use gluster_format::iatt::Iatt;
-use gluster_format::open_flags::{O_CREAT, O_RDWR, O_TRUNC, O_WRONLY};
+use gluster_format::open_flags::{O_CREAT, O_RDWR, O_WRONLY};
 use gluster_format::{Gfid, brick};
 use jiff::Timestamp;
 use rustix::fs::{Timespec, Timestamps, XattrFlags};
@@ -145,17 +145,11 @@ impl Retention {
             Ok(Some(gfid)) => check(ANONYMOUS_FD, &gfid),
             _ => Ok(()),
         };
+        if let Some(change) = request.data_change() {
+            return self.store.changed_file(&change).map_or(Ok(()), |gfid| check(change.fd, &gfid));
+        }
         match request {
-            Request::Write(r) => check(r.fd, &r.gfid),
-            Request::FTruncate(r) => check(r.fd, &r.gfid),
-            Request::Fallocate(r) => check(r.fd, &r.gfid),
-            Request::Discard(r) => check(r.fd, &r.gfid),
-            Request::ZeroFill(r) => check(r.fd, &r.gfid),
-            Request::CopyFileRange(r) => check(r.to_fd, &r.to_gfid),
-            Request::Truncate(r) => check(ANONYMOUS_FD, &r.gfid),
             Request::Link(r) => check(ANONYMOUS_FD, &r.gfid),
-            Request::Open(r) if r.flags.intersects(O_TRUNC) => check(ANONYMOUS_FD, &r.gfid),
-            Request::Create(r) if r.flags.intersects(O_TRUNC) => check_name(&r.parent, &r.name),
             Request::Unlink(r) => check_name(&r.parent, &r.name),
             // A forced RMDIR would take protected files along.
             Request::RmDir(r) if r.flags != 0 => Err(Errno::ROFS),

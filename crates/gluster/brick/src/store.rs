@@ -10,7 +10,7 @@ mod setup;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use gluster_format::fop::Footprint;
+use gluster_format::fop::{ChangedFile, DataChange, Footprint};
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::rpc::CallTime;
 use gluster_format::{Gfid, brick};
@@ -138,6 +138,14 @@ impl Store {
     /// exist on the brick.
     pub fn resolve_names(&self, reach: &Footprint<'_>) -> impl Iterator<Item = Gfid> {
         reach.names().filter_map(|(directory, name)| self.resolve(&directory, name).ok()?)
+    }
+
+    /// The file whose contents a request changes. `None` if the request names one that does not exist.
+    pub fn changed_file(&self, change: &DataChange<'_>) -> Option<Gfid> {
+        match change.file {
+            ChangedFile::Inode(gfid) => Some(gfid),
+            ChangedFile::Name(directory, name) => self.resolve(&directory, name).ok()?,
+        }
     }
 
     /// The inode's times from `trusted.glusterfs.mdata`, or `None` if the xattr is missing or

@@ -1,11 +1,13 @@
 //! Requests and replies of the file operations (fops): RPC program 1298437, version 400.
 
+mod data_change;
 mod footprint;
 mod listing;
 mod locks;
 mod reply;
 mod request;
 
+pub use data_change::{ChangedFile, DataChange, DataChangeKind};
 pub use footprint::{Effect, Footprint};
 pub use listing::{Entry, EntryPlus, Listing};
 pub use locks::{ActiveLock, EntryLockCommand, LeaseOf, LockCommand, LockKind, LockRange};

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{ANONYMOUS_FD, FTruncate, GetXattr, Request, Values};
-use gluster_format::open_flags::O_TRUNC;
+use gluster_format::fop::{DataChange, DataChangeKind, FTruncate, GetXattr, Request, Values};
 use gluster_format::{Gfid, bitrot};
 use rustix::io::{Errno, Result};
 
@@ -78,15 +77,15 @@ impl DamageGuard {
                 self.require_intact(call, it.fd, &it.gfid).map(|()| run())
             }
             Request::Seek(it) => self.require_intact(call, it.fd, &it.gfid).map(|()| run()),
-            _ => match self.changed_file(request) {
-                Some((fd, gfid)) => {
-                    self.verify_before_change(request, &gfid);
-                    let change =
-                        self.versioning.begin_change(gfid, || self.store.inode_of_fd(call, fd, &gfid));
-                    change.map(|_change| run())
-                }
-                None => Ok(run()),
-            },
+            _ if let Some(change) = request.data_change()
+                && let Some(gfid) = self.store.changed_file(&change) =>
+            {
+                self.verify_before_change(&change, &gfid);
+                let begun =
+                    self.versioning.begin_change(gfid, || self.store.inode_of_fd(call, change.fd, &gfid));
+                begun.map(|_change| run())
+            }
+            _ => Ok(run()),
         };
         outcome.unwrap_or_else(|errno| error_response(request, errno))
     }
@@ -125,31 +124,9 @@ impl DamageGuard {
         if self.is_damaged(&self.store.inode_of_fd(call, fd, gfid)?) { Err(Errno::IO) } else { Ok(()) }
     }
 
-    /// The descriptor and gfid of the existing file whose contents a request may change.
-    fn changed_file(&self, request: &Request<'_>) -> Option<(i64, Gfid)> {
-        Some(match request {
-            Request::Write(it) => (it.fd, it.gfid),
-            Request::FTruncate(it) => (it.fd, it.gfid),
-            Request::Fallocate(it) => (it.fd, it.gfid),
-            Request::Discard(it) => (it.fd, it.gfid),
-            Request::ZeroFill(it) => (it.fd, it.gfid),
-            Request::CopyFileRange(it) => (it.to_fd, it.to_gfid),
-            Request::Truncate(it) => (ANONYMOUS_FD, it.gfid),
-            Request::Open(it) if it.flags.intersects(O_TRUNC) => (ANONYMOUS_FD, it.gfid),
-            Request::Create(it) if it.flags.intersects(O_TRUNC) => {
-                (ANONYMOUS_FD, self.store.resolve(&it.parent, &it.name).ok()??)
-            }
-            _ => return None,
-        })
-    }
-
     /// Damage that a change leaves in place would be covered by the next signature. A large file is not worth the wait.
-    fn verify_before_change(&self, request: &Request<'_>, gfid: &Gfid) {
-        let keeps_nothing = match request {
-            Request::Truncate(it) => it.offset == 0,
-            Request::FTruncate(it) => it.offset == 0,
-            request => matches!(request, Request::Open(_) | Request::Create(_)),
-        };
+    fn verify_before_change(&self, change: &DataChange<'_>, gfid: &Gfid) {
+        let keeps_nothing = change.kind == DataChangeKind::Truncation && change.offset == 0;
         if !keeps_nothing && !self.versioning.changes().contains(gfid) {
             // Damage shows in the quarantine, and any other failure in the change itself.
             let _ = self.verifier.verify_if_quick(gfid);

@@ -1,7 +1,9 @@
 //! Grants write delegations, and keeps other clients from reading an inode whose holder may have buffered changes.
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Effect, EntryPlus, Lease, LeaseOf, Listing, PrePost, Reply, Request, Write};
+use gluster_format::fop::{
+    DataChangeKind, Effect, EntryPlus, Lease, LeaseOf, Listing, PrePost, Reply, Request, Write,
+};
 use gluster_format::xdr::{Reader, Xdr};
 use gluster_format::{Gfid, write_delegation};
 use rustix::fs::FileType;
@@ -57,12 +59,10 @@ impl Leases {
     /// Suspends a request that would nearly fill the disk at once, until the changes that mounts have acknowledged are
     /// on it.
     pub fn leave_room_for_writers(&self, incoming: &Incoming<'_>) -> Option<Response> {
-        let bytes = match incoming.request {
-            Request::Fallocate(it) => it.size,
-            Request::ZeroFill(it) => it.size,
-            _ => return None,
-        };
-        (!self.space.has_ample_space(bytes)).then_some(())?;
+        let change = incoming.request.data_change()?;
+        if change.kind != DataChangeKind::Allocation || self.space.has_ample_space(change.size) {
+            return None;
+        }
         let table = &mut *self.table();
         table.recall_writers().map(|gfid| park(table, incoming, gfid))
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{ANONYMOUS_FD, PrePost, Request};
+use gluster_format::fop::{DataChange, DataChangeKind, PrePost, Request};
 use rustix::io::Errno;
 
 use super::locking::LockOps;
@@ -29,16 +29,15 @@ impl Arbiter {
     /// Answers a data operation without touching file data: writes succeed, reads fail with ENOSYS. Returns
     /// `None` for all other requests, which an arbiter serves like any brick.
     pub fn serve_as_arbiter(&self, call: &Call<'_>, request: &Request<'_>) -> Option<Response> {
-        let (fd, gfid, request_xdata, size) = match request {
+        let change = match request {
             Request::Read(_) | Request::Seek(_) => return Some(error_response(request, Errno::NOSYS)),
-            Request::Write(r) => (r.fd, r.gfid, &r.xdata, r.size as usize),
-            Request::Truncate(r) => (ANONYMOUS_FD, r.gfid, &r.xdata, 0),
-            Request::FTruncate(r) => (r.fd, r.gfid, &r.xdata, 0),
-            Request::Fallocate(r) => (r.fd, r.gfid, &r.xdata, 0),
-            Request::Discard(r) => (r.fd, r.gfid, &r.xdata, 0),
-            Request::ZeroFill(r) => (r.fd, r.gfid, &r.xdata, 0),
-            _ => return None,
+            // These have other replies, and leave an empty file empty.
+            Request::Open(_) | Request::Create(_) | Request::CopyFileRange(_) => return None,
+            _ => request.data_change()?,
         };
+        let DataChange { fd, xdata: request_xdata, .. } = change;
+        let gfid = self.store.changed_file(&change)?;
+        let size = if change.kind == DataChangeKind::Write { change.size as usize } else { 0 };
         let fake_write = || -> Outcome<PrePost> {
             let attributes = self.store.attributes(&self.store.inode_of_fd(call, fd, &gfid)?, gfid)?;
             let mut xdata = Dict::default();

@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use gluster_format::fop::Request;
-use gluster_format::open_flags::O_TRUNC;
+use gluster_format::fop::{ChangedFile, DataChange, Request};
 use gluster_format::{Gfid, brick, shard};
 use rustix::fs::XattrFlags;
 use rustix::io::Result;
@@ -212,15 +211,10 @@ impl Accounting {
 
 /// The file whose usage a request may change.
 fn resized_file(request: &Request<'_>) -> Option<Gfid> {
+    if let Some(DataChange { file: ChangedFile::Inode(gfid), .. }) = request.data_change() {
+        return Some(gfid);
+    }
     Some(match request {
-        Request::Write(r) => r.gfid,
-        Request::Truncate(r) => r.gfid,
-        Request::FTruncate(r) => r.gfid,
-        Request::Fallocate(r) => r.gfid,
-        Request::Discard(r) => r.gfid,
-        Request::ZeroFill(r) => r.gfid,
-        Request::CopyFileRange(r) => r.to_gfid,
-        Request::Open(r) if r.flags.intersects(O_TRUNC) => r.gfid,
         // At the end of a migration, the modes turn a link file into a data file and the reverse.
         Request::SetAttr(r) => r.gfid,
         Request::FSetAttr(r) => r.gfid,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Request, StatFs, StatFsOf, Write};
+use gluster_format::fop::{ChangedFile, Request, StatFs, StatFsOf, Write};
 use gluster_format::quota::{self, Limit, Usage};
 use gluster_format::{Gfid, ROOT, shard, write_delegation};
 use lru::LruCache;
@@ -385,16 +385,18 @@ impl Limits {
                 true => advisory(&r.gfid, 0),
                 false => Ok(Demand::default()),
             },
-            Request::Write(r) => data(&r.gfid, r.size.into()),
             Request::Lease(r) if wants_delegation(&r.xdata) && self.store.directory(&r.gfid).is_err() => {
                 advisory(&r.gfid, 0)
             }
             // The delegation of a sharded file is on the bricks of its base file, which see only that it grows.
             Request::XattrOp(r) if let Some(bytes) = growth(&r.values) => advisory(&r.gfid, bytes),
             Request::FXattrOp(r) if let Some(bytes) = growth(&r.values) => advisory(&r.gfid, bytes),
-            Request::Fallocate(r) => data(&r.gfid, r.size),
-            Request::ZeroFill(r) => data(&r.gfid, r.size),
-            Request::CopyFileRange(r) => data(&r.to_gfid, r.size.into()),
+            _ if let Some(change) = request.data_change()
+                && change.may_take_space()
+                && let ChangedFile::Inode(gfid) = change.file =>
+            {
+                data(&gfid, change.size)
+            }
             Request::Link(r) => {
                 let parents = self.parents_of(&r.gfid)?;
                 if parents.contains(&r.new_parent) {

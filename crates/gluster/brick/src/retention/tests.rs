@@ -1,3 +1,4 @@
+use gluster_format::open_flags::O_TRUNC;
 use std::os::unix::fs::MetadataExt;
 
 use gluster_format::ROOT;
