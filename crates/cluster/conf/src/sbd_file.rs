@@ -38,13 +38,13 @@ pub fn read(files: &impl Files, path: &Path) -> Result<Vec<Variable>, Error> {
     if bytes.len() as u64 > BYTES_MAX {
         return Err(unreadable("the file is larger than 64 KiB".to_owned()));
     }
-    parse(&String::from_utf8_lossy(&bytes))
+    parse(&conf::decode(&bytes))
 }
 
 /// # Errors
 /// At the first line that is neither an assignment nor a comment.
 pub fn parse(text: &str) -> Result<Vec<Variable>, Error> {
-    let lines = (1..).zip(text.trim_start_matches('\u{feff}').split('\n').map(str::trim));
+    let lines = (1..).zip(text.split('\n').map(str::trim));
     let variable = |(line, text): (usize, &str)| {
         let invalid = |reason: String| Error { line: Some(line), reason };
         let is_name =

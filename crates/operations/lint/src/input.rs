@@ -85,9 +85,15 @@ fn usual_path(file: &Path) -> Option<String> {
     }
 }
 
-/// Reads a regular text file of limited size. Bytes that are not UTF-8 are replaced, because old files have
-/// Latin-1 in their comments.
-fn read_text(path: &Path) -> io::Result<String> {
+/// The text of a file, and whether it was saved with a byte order mark.
+#[derive(Default)]
+pub struct Text {
+    content: String,
+    has_byte_order_mark: bool,
+}
+
+/// Reads a regular text file of limited size.
+fn read_text(path: &Path) -> io::Result<Text> {
     // Opening a FIFO would block, and opening a device can have effects.
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("not a regular file"));
@@ -97,8 +103,9 @@ fn read_text(path: &Path) -> io::Result<String> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("larger than {} MiB", FILE_BYTES_MAX >> 20)));
     }
-    if bytes.contains(&0) {
-        return Err(io::Error::other("binary data or UTF-16, where UTF-8 text is expected"));
+    let content = conf::decode(&bytes);
+    if content.contains('\0') {
+        return Err(io::Error::other("binary data, where text is expected"));
     }
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(Text { content, has_byte_order_mark: conf::has_byte_order_mark(&bytes) })
 }

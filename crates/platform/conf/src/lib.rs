@@ -20,4 +20,4 @@ pub use files::{FileSystem, Files};
 pub use lexer::{Lexer, STRING_BYTES_MAX, Token, TokenKind, WORD_BYTES_MAX};
 pub use nearest::nearest;
 pub use sources::{FILE_BYTES_MAX, FILES_MAX, FileId, ReadError, Sources, Span};
-pub use text::{NOT_UTF8, decode};
+pub use text::{NOT_UTF8, decode, has_byte_order_mark};

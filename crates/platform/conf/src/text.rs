@@ -1,4 +1,6 @@
-//! Decodes text files with byte order marks, CRLF line ends or legacy encodings.
+//! Decodes text files with byte order marks, CRLF line ends or comments in legacy encodings.
+
+use encoding_rs::{Encoding, UTF_8};
 
 /// The replacement for bytes that are not UTF-8. Parsers accept it in a comment and refuse it in a name or a
 /// value.
@@ -8,18 +10,12 @@ pub const NOT_UTF8: char = char::REPLACEMENT_CHARACTER;
 ///
 /// Comments may be in any encoding that extends ASCII, so bytes that are not UTF-8 become [`NOT_UTF8`].
 pub fn decode(bytes: &[u8]) -> String {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
-    };
+    let (text, ..) = UTF_8.decode(bytes);
     text.replace("\r\n", "\n")
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    let (pairs, odd) = bytes.as_chunks::<2>();
-    let characters = char::decode_utf16(pairs.iter().copied().map(unit));
-    characters.map(|c| c.unwrap_or(NOT_UTF8)).chain(odd.iter().map(|_| NOT_UTF8)).collect()
+pub fn has_byte_order_mark(bytes: &[u8]) -> bool {
+    Encoding::for_bom(bytes).is_some()
 }
 
 #[cfg(test)]

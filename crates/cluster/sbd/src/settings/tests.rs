@@ -1,7 +1,7 @@
 use super::*;
 
 fn read(text: &str) -> Result<Settings, SettingsError> {
-    Settings::of_file(&sbd_file::parse(text)?)
+    Settings::of_file(&sbd_file::parse(&conf::decode(text.as_bytes()))?)
 }
 
 #[test]

@@ -32,10 +32,10 @@ pub struct Document {
 }
 
 impl Document {
-    pub fn new(path: &Path, text: &str) -> Self {
-        let plain = text.trim_start_matches('\u{feff}');
+    pub fn new(path: &Path, text: &super::Text) -> Self {
+        let plain = &text.content;
         let mut document = Self::empty(&Location::of_file(path));
-        document.has_byte_order_mark = plain.len() < text.len();
+        document.has_byte_order_mark = text.has_byte_order_mark;
         let end = if plain.contains('\n') { '\n' } else { '\r' };
         for (line, number) in plain.split_terminator(end).zip(1..) {
             document.push(number, line.trim_end_matches('\r'));

@@ -121,8 +121,8 @@ impl Root {
         self.spend(ENTRY_BYTES)?;
         // A link to /dev/null masks a file.
         let is_masked = self.resolve(path)? == Path::new("/dev/null");
-        let text = if is_masked { String::new() } else { read_text(&self.real(path)?)? };
-        self.spend(text.len())?;
+        let text = if is_masked { super::Text::default() } else { read_text(&self.real(path)?)? };
+        self.spend(text.content.len())?;
         let document = Rc::new(Document::new(Path::new(&*self.location(path).file), &text));
         self.loaded.borrow_mut().insert(path.into(), document.clone());
         Ok(document)

@@ -63,6 +63,14 @@ fn line_ends_and_latin_1_change_nothing() {
 }
 
 #[test]
+fn a_resource_file_may_be_utf_16_as_for_drbdadm() {
+    let root = Scratch::of("tutorial-drbd");
+    let text = format!("\u{feff}{}", fs::read_to_string(root.file("r0.res")).unwrap());
+    fs::write(root.file("r0.res"), Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+    assert!(root.find(Code::Unreadable).is_none() && root.find(Code::DrbdDualPrimaryNoFencing).is_some());
+}
+
+#[test]
 fn nesting_and_loops_are_bounded() {
     for (file, text, status) in [
         ("etc/cib.xml", "<a>".repeat(30_000) + &"</a>".repeat(30_000), 3),

@@ -12,5 +12,4 @@ test "$(cat "$3/file")" = written
 exec 5<&-
 kill -TERM "$holder"
 for try in $(seq 100); do kill -0 "$holder" 2> /dev/null || break; sleep 0.1; done
-! kill -0 "$holder" 2> /dev/null
-! mountpoint -q "$3"
+if kill -0 "$holder" 2> /dev/null || mountpoint -q "$3"; then exit 1; fi
