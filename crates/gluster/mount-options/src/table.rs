@@ -60,7 +60,7 @@ pub static TABLE: Table<Setting> = Table::new(&[
     ),
     Row::implemented(
         "cache-size=MIB",
-        "Memory for names and attributes cached under the leases of Lockstep's bricks (default 64, at most \
+        "Memory for names and attributes cached under the leases of Lockstep's bricks (default 80, at most \
          1/16 of RAM); 0 turns leases off",
         |value| {
             let mib: u16 = value.parse().map_err(|_| "a number of MiB, up to 65535")?;
