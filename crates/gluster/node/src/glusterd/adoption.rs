@@ -129,6 +129,21 @@ impl Adoption {
     /// Invites a peer listed in GlusterFS's /var/lib/glusterd store to join this server's pool, during
     /// `gluster adopt`. With `is_dry_run`, only asks whether it would join.
     fn invite(&self, peer: &Peer, is_dry_run: bool) -> std::io::Result<InvitationReply> {
+        match self.send_invitation(peer, true)? {
+            // An empty server accepts any invitation. It would answer in the peer's name, and serve none of its bricks.
+            InvitationReply::Joined { id, .. } | InvitationReply::Member { id } if id != peer.id => {
+                Ok(InvitationReply::Refused(Refusal(format!(
+                    "its glusterd has the UUID {id} instead of {}. Restore its /var/lib/glusterd, or stop that glusterd and \
+                     run 'gluster adopt force'",
+                    peer.id
+                ))))
+            }
+            InvitationReply::Joined { .. } if !is_dry_run => self.send_invitation(peer, false),
+            reply => Ok(reply),
+        }
+    }
+
+    fn send_invitation(&self, peer: &Peer, is_dry_run: bool) -> std::io::Result<InvitationReply> {
         let invitation = Invitation {
             from: self.local.id,
             secret: self.secret.current(),

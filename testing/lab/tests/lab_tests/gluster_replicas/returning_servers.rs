@@ -318,3 +318,23 @@ fn a_bypassed_brick_keeps_the_changes_that_were_given_up() {
         assert_eq!(lab.inside("b", "cd /bricks/v && grep -H . *"), "f:older and longer\n");
     }
 }
+
+#[test]
+fn adoption_refuses_an_empty_server_under_a_peers_name() {
+    if !can_run("adoption_refuses_an_empty_server_under_a_peers_name") {
+        return;
+    }
+    let lab = servers("impostor", &["a", "b"]);
+    gluster(&lab, "a", "peer probe b");
+    gluster(&lab, "a", "volume create v replica 2 a:/bricks/1 b:/bricks/2 force");
+    gluster(&lab, "a", "hand-back");
+    lab.inside("b", &format!("{STOP_GLUSTERD} && mv /var/lib/glusterd /root/saved && {START_GLUSTERD}"));
+    lab.inside("a", &format!("{STOP_GLUSTERD} && {START_GLUSTERD}"));
+    let refusal = lab.expect_status("a", "gluster adopt", 1);
+    assert!(refusal.contains("b: its glusterd has the UUID"), "{refusal}");
+
+    let restore = "rm -r /var/lib/glusterd && mv /root/saved /var/lib/glusterd";
+    lab.inside("b", &format!("{STOP_GLUSTERD} && {restore} && {START_GLUSTERD}"));
+    gluster(&lab, "a", "adopt");
+    gluster(&lab, "a", "volume start v");
+}
