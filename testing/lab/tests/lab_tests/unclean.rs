@@ -225,9 +225,9 @@ fn a_resource_that_is_removed_while_its_node_is_away_is_stopped_there() {
     lab.wait_until(TIMEOUT, "b", "crm -w node maintenance a");
     stop_daemon(&lab, "a", "TERM");
     lab.wait_until(TIMEOUT, "b", "crm configure delete db 2>&1 | grep -q 'may still be active on a'");
+    assert!(lab.expect_status("b", "crm_resource --force-start -r db", 107).contains("already active"));
     lab.inside("b", "crm --force configure delete db");
     lab.wait_until(TIMEOUT, "b", "lockstep status | grep -q 'db.*left running on a'");
-    assert!(lab.expect_status("b", "crm_resource --force-start -r db", 107).contains("already active"));
     cluster::daemon(&lab, "a", "cluster daemon");
     lab.wait_until(TIMEOUT, "b", "crm status | grep -q 'db.*ORPHANED Started a'");
     lab.wait_until(TIMEOUT, "b", "crm -w node ready a");
@@ -416,12 +416,9 @@ fn the_filesystem_agent_tells_its_own_mount_from_others() {
     let _disk = testing_lab::SharedDisk::attach(&lab, &["a"], "/dev/disk0");
     lab.inside("a", "mkfs.ext2 -q /dev/disk0 && mount -t tmpfs leftover /srv");
     let mount = "ocf:lockstep:Filesystem params device=/dev/disk0 directory=/srv fstype=ext4";
-    lab.inside(
-        "a",
-        &format!(
-            "crm -w configure <<END\nprimitive fs {mount}\nlocation only fs rule -inf: #uname ne a\nEND"
-        ),
-    );
+    let script =
+        format!("crm -w configure <<END\nprimitive fs {mount}\nlocation only fs rule -inf: #uname ne a\nEND");
+    assert!(lab.expect_status("a", &script, 1).contains("the start of fs on a"));
     lab.inside(
         "a",
         "crm status | grep 'leftover is mounted on /srv' && umount /srv && crm -w resource cleanup fs",
@@ -451,7 +448,8 @@ fn an_invalid_address_fails_only_to_start() {
     }
     let lab = cluster("bad-address", 3);
     lab.wait_until(TIMEOUT, "a", "test -e /run/db");
-    lab.inside("a", "crm -w configure primitive address ocf:lockstep:IPaddr2 params ip=10.1.0.21/24");
+    let definition = "crm -w configure primitive address ocf:lockstep:IPaddr2 params ip=10.1.0.21/24";
+    assert!(lab.expect_status("a", definition, 1).contains("the start of address on a"));
     let status = lab.inside("a", "crm status");
     assert!(status.contains("is not an IP address") && !status.contains("blocked"), "{status}");
     lab.inside("a", "crm resource param address set ip 10.1.0.21 && crm -w resource cleanup address");

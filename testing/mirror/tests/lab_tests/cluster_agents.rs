@@ -36,6 +36,13 @@ fn configure(lab: &TestLab, server: &str, text: &str) {
     lab.inside_with_timeout(TIMEOUT, server, &format!("crm -w configure <<'END'\n{text}\nEND"));
 }
 
+/// Like [`configure`], for a text whose resource `id` cannot start.
+#[track_caller]
+fn configure_failing(lab: &TestLab, server: &str, text: &str, id: &str) {
+    let output = lab.expect_status(server, &format!("crm -w configure <<'END'\n{text}\nEND"), 1);
+    assert!(output.contains(&format!("the start of {id} on {server}")), "{output}");
+}
+
 /// Waits for a line of the status that matches an extended regular expression.
 #[track_caller]
 fn await_status(lab: &TestLab, server: &str, pattern: &str) {
@@ -57,7 +64,7 @@ fn ext4_cannot_be_cloned() {
     start(lab, &[("drbd0", "172.16.16.4")]);
     let filesystem =
         "primitive fs ocf:heartbeat:Filesystem params device=/dev/xvdb1 directory=/srv fstype=ext4";
-    configure(lab, "drbd0", &format!("{filesystem}\nclone all fs meta clone-max=2"));
+    configure_failing(lab, "drbd0", &format!("{filesystem}\nclone all fs meta clone-max=2"), "fs");
     await_status(lab, "drbd0", "not configured.*DANGER! ext4 on /dev/xvdb1 is NOT cluster-aware");
     lab.inside("drbd0", "! grep ' /srv ' /proc/mounts");
 }
@@ -103,13 +110,14 @@ fn init_scripts_and_units_are_managed() {
         chmod +x /etc/init.d/script; systemctl daemon-reload"#,
     );
     start(&lab, &NODES[..1]);
-    configure(
+    configure_failing(
         &lab,
         "a",
         "primitive unit systemd:unit op monitor interval=1s
          primitive script service:script op monitor interval=1s
          primitive fallback lsb:only-unit
          primitive broken systemd:broken",
+        "broken",
     );
     lab.inside(
         "a",
