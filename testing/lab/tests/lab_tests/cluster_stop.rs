@@ -162,8 +162,9 @@ fn a_service_keeps_gfs2_while_units_are_stopped_at_shutdown() {
     NODES.iter().for_each(|(server, _)| lab.wait_until(TIMEOUT, server, MOUNT));
     lab.inside(
         "b",
-        "crm -w configure primitive managed systemd:managed && systemctl is-active managed && poweroff",
+        "crm -w configure <<END\nprimitive managed systemd:managed\nlocation only managed -inf: a\nEND",
     );
+    lab.inside("b", "systemctl is-active managed && poweroff");
     lab.wait_until(TIMEOUT, "a", "lockstep status | grep -q 'b (nodeid 2) has left'");
     assert_eq!(lab.inside("a", "xargs < /shared/file").trim(), "managed outside");
 }
