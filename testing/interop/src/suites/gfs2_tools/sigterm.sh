@@ -11,5 +11,7 @@ pkill -KILL -P "$holder"
 test "$(cat "$3/file")" = written
 exec 5<&-
 kill -TERM "$holder"
-for try in $(seq 100); do kill -0 "$holder" 2> /dev/null || break; sleep 0.1; done
-if kill -0 "$holder" 2> /dev/null || mountpoint -q "$3"; then exit 1; fi
+# The suite is the first process of its namespace, and reaps no orphan. A zombie has no command line.
+is_running() { grep -qs mount.gfs2 "/proc/$holder/cmdline"; }
+for try in $(seq 100); do is_running || break; sleep 0.1; done
+if is_running || mountpoint -q "$3"; then exit 1; fi
