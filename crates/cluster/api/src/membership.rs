@@ -9,10 +9,8 @@ pub enum Request {
     Status,
     /// The administrator confirms that the node with this id is powered off.
     Fenced(u32),
-    /// A daemon of release 0.1.0 does not know these.
     Fencing(crate::fencing::Request),
-    /// The administrator lowers `expected_votes`, because the absent nodes are off. This variant and the following are later
-    /// than release 0.2.0.
+    /// The administrator lowers `expected_votes`, because the absent nodes are off.
     ExpectVotes(u32),
     CancelWaitForAll,
     /// All members are to read corosync.conf and the key again.
@@ -61,8 +59,7 @@ pub struct Status {
     pub two_node: bool,
     /// The `wait_for_all` option is in effect.
     pub waits_for_all: bool,
-    /// Corosync would call the partition quorate, but it gets no write lease until the absent nodes are fenced. This field
-    /// and the following are later than release 0.2.0.
+    /// Corosync would call the partition quorate, but it gets no write lease until the absent nodes are fenced.
     #[serde(default)]
     pub awaits_fencing: bool,
     /// `wait_for_all` still keeps this node from voting.

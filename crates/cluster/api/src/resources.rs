@@ -21,10 +21,8 @@ pub enum Reply {
 #[derive(Clone, Debug, Deserialize)]
 pub struct Status {
     cib: String,
-    /// Whether the CIB has a lock manager (`controld`) resource. `None` if the daemon is from Lockstep's
-    /// first release, which does not report this.
-    #[serde(default)]
-    has_lock_manager: Option<bool>,
+    /// Whether the CIB has a lock manager (`controld`) resource.
+    has_lock_manager: bool,
 }
 
 impl Reply {
@@ -32,21 +30,9 @@ impl Reply {
     /// forming and the CIB is unknown.
     pub fn expects_lock_manager(&self) -> bool {
         match self {
-            Self::Status(Status { cib, has_lock_manager }) if !cib.is_empty() => {
-                has_lock_manager.unwrap_or_else(|| mentions_controld(cib))
-            }
+            Self::Status(Status { cib, has_lock_manager }) if !cib.is_empty() => *has_lock_manager,
             // The cluster is still forming: a new coordinator has no CIB until all members have reported.
             _ => true,
         }
     }
-}
-
-/// Whether the CIB text has a `controld` primitive. It is used for daemons of Lockstep's first release, which
-/// print one element on each line, drop comments and escape quotes in values, so no other text can match.
-fn mentions_controld(cib: &str) -> bool {
-    cib.lines().map(str::trim_start).any(|line| {
-        line.starts_with("<primitive ")
-            && line.contains(r#" class="ocf""#)
-            && line.contains(r#" type="controld""#)
-    })
 }

@@ -60,7 +60,7 @@ pub(crate) fn tie_breaker(
             }
             Ok(Some(TieBreaker::Node(first.id)))
         }
-        // Releases up to 0.2.0 accepted any value, so this is no error.
+        // A file that a release has accepted must still load, so this is no error.
         (_, None) => {
             let reason =
                 "`lowest`, `highest` or a configured nodeid is expected; no node breaks ties".to_owned();

@@ -320,7 +320,7 @@ impl Settings {
         std::array::from_fn(|index| hash[index])
     }
 
-    /// A hash of the settings that releases up to 0.2.0, and a witness disk, need to be the same on all nodes. Every release
+    /// A hash of the settings that a witness disk needs to be the same on all nodes. Every release
     /// must compute the same value from the same files.
     pub fn digest(&self) -> [u8; 8] {
         let Self { cluster_name, witness, token, consensus, waits_for_all, .. } = self;

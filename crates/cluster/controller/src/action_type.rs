@@ -53,11 +53,6 @@ impl ActionType {
         }
     }
 
-    /// Release 0.1.0 knows only the actions that have a verb of their own.
-    pub fn is_verb(self) -> bool {
-        matches!(self, Self::Monitor | Self::Start | Self::Stop | Self::Promote | Self::Demote)
-    }
-
     /// As in Pacemaker, a notification has no effect on a resource's state, whatever its result.
     pub fn affects_state(self) -> bool {
         self != Self::Notify
@@ -84,12 +79,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_standard_action_has_a_type_with_the_verb_of_reports() {
+    fn every_standard_action_has_a_type() {
         for name in Operation::STANDARD_ACTIONS {
-            let action = ActionType::of(name);
-            assert_ne!(action, ActionType::Other, "{name}");
-            assert_eq!(action.verb(), Verb::standing_for(name), "{name}");
-            assert_eq!(action.is_verb(), action.verb().name() == name, "{name}");
+            assert_ne!(ActionType::of(name), ActionType::Other, "{name}");
         }
     }
 

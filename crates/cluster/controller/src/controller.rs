@@ -48,8 +48,6 @@ const DEFERRAL_MAX: Duration = Duration::from_secs(30);
 pub enum Output {
     /// Send a task to a member.
     Task { node: String, number: u64, task: Task },
-    /// Send a member of release 0.1.0 the closest message that it knows, if there is one. A cleanup must be sent.
-    Unconfirmed { node: String, task: Task },
     /// Fence a member. It then leaves the view, which ends this controller; otherwise call
     /// [`Controller::fencing_failed`].
     Fence(FenceAction),
@@ -338,12 +336,7 @@ impl Controller {
 
     fn schedule(&mut self, now: Time, outputs: &mut Vec<Output>) {
         self.probe_forgotten(outputs);
-        let mut configuration = as_scheduled(&self.configuration);
-        if self.members.values().any(Member::is_of_first_release) {
-            let primitives =
-                configuration.resources.iter_mut().flat_map(|resource| resource.primitives_mut());
-            primitives.for_each(|primitive| primitive.options.allows_migration = false);
-        }
+        let configuration = as_scheduled(&self.configuration);
         let Transition { mut actions, placements, recheck_s, warnings, .. } =
             schedule(&configuration, &self.status(&configuration), now.unix_s);
         self.removed.order(&configuration, &mut actions);
@@ -392,50 +385,40 @@ impl Controller {
         for (node, member) in &self.members {
             member.issued().for_each(|issued| gate.count(node, &issued.task));
         }
-        let mut is_progressing = true;
-        while std::mem::take(&mut is_progressing) {
-            let mut ready = transition.ready();
-            ready.sort_by_key(
-                |index| !matches!(transition.kind(*index), ActionKind::Agent(own) if ActionType::of(&own.action) == ActionType::Monitor),
-            );
-            for index in ready {
-                let Some((node, task, expected_code)) = as_task(transition.kind(index)) else {
-                    if let ActionKind::Fence(fence) = transition.kind(index) {
-                        outputs.extend(
-                            self.fencing.insert(fence.node.clone()).then(|| Output::Fence(fence.clone())),
-                        );
-                    }
-                    transition.take(index);
-                    continue;
-                };
-                // The end of an unfencing that is in progress ends this transition.
-                let is_unfencing = |task: &Task| matches!(task, Task::Unfence { .. });
-                let mut issued = self.members.get(&node).into_iter().flat_map(Member::issued);
-                let is_repeated = is_unfencing(&task) && issued.any(|own| is_unfencing(&own.task));
-                drop(issued);
-                if self.exceeds_promoted_max(&node, &task) || self.undermines_unmanaged(&node, &task) {
-                    continue;
+        let mut ready = transition.ready();
+        ready.sort_by_key(
+            |index| !matches!(transition.kind(*index), ActionKind::Agent(own) if ActionType::of(&own.action) == ActionType::Monitor),
+        );
+        for index in ready {
+            let Some((node, task, expected_code)) = as_task(transition.kind(index)) else {
+                if let ActionKind::Fence(fence) = transition.kind(index) {
+                    outputs.extend(
+                        self.fencing.insert(fence.node.clone()).then(|| Output::Fence(fence.clone())),
+                    );
                 }
-                let is_frozen =
-                    is_repeated || task.resource().is_some_and(|id| frozen.contains(&self.components.of(id)));
-                let Some(member) =
-                    self.members.get_mut(&node).filter(|_| !is_frozen && gate.admits(&node, &task))
-                else {
-                    continue;
-                };
                 transition.take(index);
-                if !member.confirms(&task) {
-                    member.count_unconfirmed(&task);
-                    outputs.push(Output::Unconfirmed { node, task });
-                    transition.succeed(index);
-                    is_progressing = true;
-                    continue;
-                }
-                gate.count(&node, &task);
-                let action = Some((transition.number(), index));
-                let number = member.issue(Issued { task: task.clone(), expected_code, action });
-                outputs.push(Output::Task { node, number, task });
+                continue;
+            };
+            // The end of an unfencing that is in progress ends this transition.
+            let is_unfencing = |task: &Task| matches!(task, Task::Unfence { .. });
+            let mut issued = self.members.get(&node).into_iter().flat_map(Member::issued);
+            let is_repeated = is_unfencing(&task) && issued.any(|own| is_unfencing(&own.task));
+            drop(issued);
+            if self.exceeds_promoted_max(&node, &task) || self.undermines_unmanaged(&node, &task) {
+                continue;
             }
+            let is_frozen =
+                is_repeated || task.resource().is_some_and(|id| frozen.contains(&self.components.of(id)));
+            let Some(member) =
+                self.members.get_mut(&node).filter(|_| !is_frozen && gate.admits(&node, &task))
+            else {
+                continue;
+            };
+            transition.take(index);
+            gate.count(&node, &task);
+            let action = Some((transition.number(), index));
+            let number = member.issue(Issued { task: task.clone(), expected_code, action });
+            outputs.push(Output::Task { node, number, task });
         }
     }
 

@@ -176,13 +176,6 @@ impl Executor {
         has_failed
     }
 
-    /// Forgets the failures whose `failure-timeout` is over. A coordinator of release 0.1.0 leaves this to each node.
-    pub fn expire_failures(&mut self, now: Time) {
-        for resource in self.resources.values_mut() {
-            self.is_changed |= resource.expire_failures(&self.context, now);
-        }
-    }
-
     /// # Errors
     /// If the attribute is malformed, or there is no room for it.
     pub fn set_attribute(&mut self, update: AttributeUpdate, now: Time) -> Result<(), AttributeError> {

@@ -59,9 +59,9 @@ impl Halt {
         attributes.retain(|name, _| !["standby", "terminate"].contains(&name.as_str()));
         let report = MemberReport {
             report: self.without_kept(executor.report()),
-            attributes: Some(attributes),
+            attributes,
             received: self.received,
-            pending: Some(executor.pending(self.origin)),
+            pending: executor.pending(self.origin),
             is_leaving: false,
         };
         self.controller.receive(&self.node, report, now);

@@ -26,8 +26,6 @@ pub enum Mismatch {
 #[derive(Debug)]
 pub(crate) struct KnownTerms {
     own: Arc<Terms>,
-    /// What a release without terms makes of this node's settings.
-    basic: Arc<Terms>,
     /// The present and former members that are not known to have left or been fenced.
     others: BTreeMap<NodeId, (Member, Arc<Terms>)>,
     /// Only for nodes in `others`.
@@ -44,9 +42,7 @@ struct Superseded {
 
 impl KnownTerms {
     pub fn new(own: Terms) -> Self {
-        let basic =
-            Terms { rule: QuorumRule { tie_breaker: None, standing: None, ..own.rule.clone() }, ..own };
-        Self { own: Arc::new(own), basic: Arc::new(basic), others: BTreeMap::new(), superseded: Vec::new() }
+        Self { own: Arc::new(own), others: BTreeMap::new(), superseded: Vec::new() }
     }
 
     /// The caller has made sure that a node which the new terms no longer list is off.
@@ -62,8 +58,7 @@ impl KnownTerms {
                 replaced_at: now,
             }));
         }
-        let Self { own, basic, .. } = Self::new(own);
-        (self.own, self.basic) = (own, basic);
+        self.own = Arc::new(own);
     }
 
     /// Notes that `node` has answered, as a member, a heartbeat that this node sent at `sent`.
@@ -75,9 +70,9 @@ impl KnownTerms {
         &self.own
     }
 
-    /// A heartbeat without terms is accepted only from an earlier release with this node's settings.
+    /// The terms of a heartbeat's sender. The daemon passes on no heartbeat that lacks them.
     pub fn of<'a>(&'a self, heartbeat: &'a Heartbeat) -> &'a Arc<Terms> {
-        heartbeat.terms.as_ref().unwrap_or(&self.basic)
+        heartbeat.terms.as_ref().unwrap_or(&self.own)
     }
 
     /// Takes in the heartbeat of a member.

@@ -26,16 +26,16 @@ pub struct Heartbeat {
     /// Every unexpired quorum vote that the heartbeat's sender has given went to a node in its current
     /// membership view.
     pub is_unbound: bool,
-    /// The sender's view needs no quorum, because all nodes outside it are off. Releases up to 0.2.0 ignore this.
+    /// The sender's view needs no quorum, because all nodes outside it are off.
     pub is_sole: bool,
     /// The cost of moving the sender's resources. When the cluster splits evenly, the heavier partition is
     /// preferred.
     pub weight: u32,
     /// What the heartbeat's sender knows about each cluster member, sorted by member.
     pub entries: Vec<PeerEntry>,
-    /// Releases up to 0.2.0 reject a heartbeat with terms. They accept only senders with their own settings.
+    /// The sender's token timeout and quorum rule. Release 0.3.0 omits them until the receiver has set `reads_terms`.
     pub terms: Option<Arc<Terms>>,
-    /// The sender is a later release than those.
+    /// Every supported release sets this.
     pub reads_terms: bool,
     /// The sender's daemon is about to be replaced, so a longer silence is no loss.
     pub is_pausing: bool,

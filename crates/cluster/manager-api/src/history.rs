@@ -10,7 +10,7 @@ use cluster_model::{
 
 use crate::report::{Condition, Instance, Level, NodeAttributes, OpResult, Report, Verb};
 
-/// The hash by which release 0.1.0 notices a changed definition: FNV-1a over the agent and its own parameters.
+/// The hash by which a summary shows a changed definition: FNV-1a over the agent and its own parameters.
 pub fn fingerprint(primitive: &Primitive) -> u64 {
     let agent = &primitive.agent;
     let words = [&agent.class, &agent.name].into_iter().chain(&agent.provider);

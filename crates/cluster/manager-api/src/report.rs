@@ -1,6 +1,6 @@
 //! A node's report on its resources and attributes.
 //!
-//! Release 0.1.0 has only a summary of each resource. Later nodes send that summary too, beside the [`History`].
+//! Each resource has a summary, from which the controller and the status work, and a [`History`] for the scheduler.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ pub enum Level {
     Promoted,
 }
 
-/// The actions that release 0.1.0 knows. In a summary, other actions appear as the one with the same effect.
+/// The actions that a summary tells apart. Any other action appears as the one with the same effect.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Verb {
     Monitor,
@@ -88,7 +88,7 @@ pub struct Instance {
     pub promotion_score: Option<i32>,
     /// The [fingerprint](crate::fingerprint) of the definition that it was started with.
     pub fingerprint: u64,
-    /// `None` from release 0.1.0, and where the summary says it all: after a probe that found nothing.
+    /// `None` where the summary says it all: after a probe that found nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<History>,
 }
@@ -99,7 +99,7 @@ pub struct History {
     pub agent: Agent,
     pub operations: Vec<OperationRecord>,
     /// The latest results, oldest first and without digests, so that a client that polls misses none of a quick
-    /// recovery. Releases up to 0.2.0 send none.
+    /// recovery.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recent: Vec<OperationRecord>,
 }
@@ -112,17 +112,6 @@ impl Verb {
             Self::Stop => "stop",
             Self::Promote => "promote",
             Self::Demote => "demote",
-        }
-    }
-
-    /// The verb that stands for an action in a summary.
-    pub fn standing_for(action: &str) -> Self {
-        match action {
-            "start" | "migrate_from" => Self::Start,
-            "stop" | "migrate_to" => Self::Stop,
-            "promote" => Self::Promote,
-            "demote" => Self::Demote,
-            _ => Self::Monitor,
         }
     }
 

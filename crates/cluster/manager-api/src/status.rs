@@ -44,7 +44,7 @@ pub struct Status {
     /// Absent nodes that have left cleanly, with the unmanaged primitives that kept running there.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub detached: BTreeMap<String, BTreeSet<String>>,
-    /// The transient attributes of each member. Members of release 0.1.0 have no entry.
+    /// The transient attributes of each member.
     #[serde(default)]
     pub attributes: BTreeMap<String, NodeAttributes>,
     /// The members that are shutting down.
@@ -60,8 +60,8 @@ pub struct Status {
     pub shutdown_locks: ShutdownLocks,
     /// Whether `cib` has a lock manager resource, for clients that do not interpret the CIB. Only replies on the
     /// local socket carry it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub has_lock_manager: Option<bool>,
+    #[serde(default)]
+    pub has_lock_manager: bool,
 }
 
 impl Status {

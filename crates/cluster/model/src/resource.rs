@@ -105,7 +105,7 @@ pub struct Primitive {
     pub options: ResourceOptions,
     /// In the order of precedence, including those of its template and its parents.
     pub parameters: Vec<AttributeSet>,
-    /// The parameters that its own sets spell out, which is all that nodes of release 0.1.0 pass to the agent.
+    /// The parameters that its own sets spell out, without those of its template and its parents.
     pub own_parameters: Attributes,
     pub utilization: Vec<AttributeSet>,
     /// Its `<op>`s, followed by the [standard actions](Operation::STANDARD_ACTIONS) that have none.

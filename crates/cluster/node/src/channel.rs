@@ -1,7 +1,7 @@
 //! Message channels between cluster nodes over TCP.
 //!
 //! Both ends first send a greeting of 16 bytes, which is random but for a prefix that offers TLS. If both offer it,
-//! the TLS handshake follows. Otherwise the cluster key, if any, protects each message, as release 0.1.0 expects.
+//! the TLS handshake follows. Otherwise the cluster key, if any, protects each message.
 
 mod frames;
 #[cfg(test)]

@@ -7,7 +7,7 @@ use conf::Sources;
 
 use crate::host::Storage;
 use crate::key::{self, KeyError};
-use crate::wire::{Codec, Digests, Key};
+use crate::wire::{Codec, Key};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigurationError {
@@ -47,6 +47,6 @@ impl Configured {
     }
 
     pub fn codec(&self) -> Codec {
-        Codec::new(Digests::of(&self.settings), self.key)
+        Codec::new(self.settings.name_digest(), self.key)
     }
 }

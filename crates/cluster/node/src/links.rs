@@ -2,7 +2,6 @@
 
 mod table;
 
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -11,12 +10,12 @@ use std::time::Duration;
 
 use cluster_conf::{LINKS_MAX, Settings};
 use cluster_engine::Event;
-use cluster_format::{Heartbeat, NodeId};
+use cluster_format::Heartbeat;
 use units::Instant;
 
 use crate::clock::now;
 use crate::host::Datagrams;
-use crate::wire::{Codec, DecodeError, HeartbeatReceiver, reader_of_terms};
+use crate::wire::{Codec, DecodeError, HeartbeatReceiver};
 pub use table::LinkTable;
 
 /// The size of the receive buffer, which is larger than any heartbeat.
@@ -61,8 +60,6 @@ pub struct Links {
     last_received: BTreeMap<IpAddr, Instant>,
     /// When the latest datagram with another key or configuration arrived from each node's address.
     last_rejected: BTreeMap<IpAddr, Instant>,
-    /// When each node last showed that it reads terms. After a token it may have gone back to an earlier release.
-    readers_of_terms: BTreeMap<NodeId, Instant>,
 }
 
 impl Links {
@@ -73,7 +70,6 @@ impl Links {
             codec,
             last_received: BTreeMap::new(),
             last_rejected: BTreeMap::new(),
-            readers_of_terms: BTreeMap::new(),
         }
     }
 
@@ -85,29 +81,17 @@ impl Links {
         (self.receiver, self.table) = (HeartbeatReceiver::new(table.peer_addresses()), table);
     }
 
-    /// These nodes are known to read terms.
-    pub fn expect_terms(&mut self, nodes: impl Iterator<Item = NodeId>) {
-        self.readers_of_terms.extend(nodes.map(|node| (node, now())));
-    }
-
-    pub fn reads_terms(&self, node: NodeId) -> bool {
-        self.readers_of_terms.get(&node).is_some_and(|at| now().since(*at) < self.table.token())
-    }
-
     pub fn sockets(&self) -> Vec<Arc<dyn Datagrams>> {
         self.table.sockets().map(|(_, socket)| Arc::clone(socket)).collect()
     }
 
     /// Sends a heartbeat to every other node and the witness, on every link.
     pub fn send(&self, heartbeat: &Heartbeat) {
-        let datagrams = [OnceCell::new(), OnceCell::new()];
-        for (node, addresses) in self.table.peers() {
-            let with_terms = self.reads_terms(node);
-            let datagram = datagrams[usize::from(with_terms)]
-                .get_or_init(|| self.codec.encode_heartbeat(heartbeat, with_terms));
+        let datagram = self.codec.encode_heartbeat(heartbeat);
+        for (_, addresses) in self.table.peers() {
             for (link, socket) in self.table.sockets() {
                 // A peer with fewer links gets the extra copies on its first address.
-                socket.send_to(datagram, *addresses.get(link).unwrap_or(&addresses[0]));
+                socket.send_to(&datagram, *addresses.get(link).unwrap_or(&addresses[0]));
             }
         }
     }
@@ -115,11 +99,9 @@ impl Links {
     /// Takes in a datagram that has arrived on `socket`. Returns `None` if it is invalid.
     pub fn receive(&mut self, socket: &dyn Datagrams, datagram: &[u8], from: SocketAddr) -> Option<Event> {
         let decoded = self.receiver.decode(&self.codec, datagram, from);
-        let reader = reader_of_terms(&decoded).filter(|node| self.table.has_peer(*node));
-        self.readers_of_terms.extend(reader.map(|node| (node, now())));
         if self.table.peer_addresses().any(|address| address.ip() == from.ip()) {
             match decoded {
-                Ok(_) | Err(DecodeError::NoTerms { .. } | DecodeError::Introduction(_)) => {
+                Ok(_) | Err(DecodeError::NoTerms { .. } | DecodeError::Introduction) => {
                     self.last_received.insert(from.ip(), now())
                 }
                 Err(_) => self.last_rejected.insert(from.ip(), now()),
@@ -127,7 +109,7 @@ impl Links {
         }
         match decoded {
             Ok(heartbeat) => Some(Event::Heartbeat(heartbeat)),
-            Err(DecodeError::NoTerms { from: sender, has_written }) if reader.is_some() => {
+            Err(DecodeError::NoTerms { from: sender, has_written }) if self.table.has_peer(sender.node) => {
                 socket.send_to(&self.codec.encode_introduction(self.table.id()), from);
                 Some(Event::Overheard { from: sender, has_written })
             }

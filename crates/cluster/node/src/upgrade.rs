@@ -71,9 +71,7 @@ pub enum UpgradeError {
     Format,
     #[error("another upgrade is in progress")]
     Busy,
-    #[error(
-        "it runs release 0.2.0 or earlier, where a restart stops this node's resources and gives up its locks"
-    )]
+    #[error("it runs Lockstep 0.2.0 or earlier, which must be upgraded to 0.3.0 first")]
     OldDaemon,
     #[error("cannot start the new binary: {0}")]
     Exec(#[from] io::Error),

@@ -1,15 +1,14 @@
 //! The outer encoding of cluster traffic: a plaintext header, then a heartbeat or message, which is encrypted
 //! and authenticated if there is a key.
 //!
-//! Releases up to 0.2.0 understand only heartbeats without terms, under the digest of all their settings. Later ones
-//! start with those too, and add terms under the digest of the cluster's name once the peer has shown that it reads them.
+//! The header has a digest of the cluster's name. Release 0.3.0 leaves out its terms until it has heard from a peer, so
+//! such a heartbeat is answered with an introduction.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
-use cluster_conf::Settings;
 use cluster_format::{Heartbeat, Malformed, Member, NodeId};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -23,25 +22,14 @@ const NONCE_BYTES: usize = 24;
 /// The cipher key, or `None` for traffic in the clear.
 pub type Key = Option<[u8; 32]>;
 
-type Digest = [u8; DIGEST_BYTES];
-
-#[derive(Clone, Copy, Default)]
-pub struct Digests {
-    settings: Digest,
-    name: Digest,
-}
-
-impl Digests {
-    pub fn of(settings: &Settings) -> Self {
-        Self { settings: settings.digest(), name: settings.name_digest() }
-    }
-}
+/// A digest of the cluster's name.
+pub type Digest = [u8; DIGEST_BYTES];
 
 /// Encodes and decodes the cluster's datagrams and channel messages.
 pub struct Codec(RwLock<Parameters>);
 
 struct Parameters {
-    digests: Digests,
+    name: Digest,
     key: Key,
     /// The other keys that are accepted while the members change theirs.
     tolerated: Vec<Key>,
@@ -52,18 +40,16 @@ struct Parameters {
 pub enum DecodeError {
     #[error("the data is not cluster traffic")]
     BadHeader,
-    #[error(
-        "the sender runs release 0.2.0 or earlier, and has another cluster name, other nodes, votes or timeouts"
-    )]
-    Configuration,
+    #[error("the sender runs Lockstep 0.2.0 or earlier, which must be upgraded to 0.3.0 first")]
+    ObsoleteRelease,
     #[error("the sender has another cluster name")]
-    ClusterName(NodeId),
+    ClusterName,
     /// This is no fault: it sends them once it has heard this machine.
     #[error("the sender has not sent its votes and timeouts yet")]
     NoTerms { from: Member, has_written: bool },
     /// Nor is this, the answer to a heartbeat without terms.
     #[error("the sender only says that it reads votes and timeouts")]
-    Introduction(NodeId),
+    Introduction,
     #[error("the sender does not encrypt, but `secauth` is on here")]
     Unencrypted,
     #[error("the sender encrypts, but `secauth` is off here")]
@@ -75,16 +61,12 @@ pub enum DecodeError {
     Heartbeat(#[from] Malformed),
 }
 
-/// The node that has sent a datagram, if it has thereby shown that it reads terms.
-pub fn reader_of_terms(decoded: &Result<Heartbeat, DecodeError>) -> Option<NodeId> {
-    match decoded {
-        Ok(heartbeat) => heartbeat.reads_terms.then_some(heartbeat.from.node),
-        Err(
-            DecodeError::ClusterName(node)
-            | DecodeError::NoTerms { from: Member { node, .. }, .. }
-            | DecodeError::Introduction(node),
-        ) => Some(*node),
-        Err(_) => None,
+impl DecodeError {
+    const fn remedy(self) -> &'static str {
+        match self {
+            Self::ObsoleteRelease => "install 0.3.0 on that machine, and reboot it",
+            _ => "copy the same authkey and corosync.conf to all nodes and the witness",
+        }
     }
 }
 
@@ -120,10 +102,10 @@ impl HeartbeatReceiver {
         let decoded = codec.decode_heartbeat(datagram);
         match decoded {
             Ok(_) => drop(self.refused.remove(&from)),
-            Err(DecodeError::NoTerms { .. } | DecodeError::Introduction(_)) => {}
+            Err(DecodeError::NoTerms { .. } | DecodeError::Introduction) => {}
             Err(why) => {
                 if self.known.contains(&from) && self.refused.insert(from, why) != Some(why) {
-                    tracing::error!(%from, %why, "heartbeat rejected; copy the same authkey and corosync.conf to all nodes and the witness");
+                    tracing::error!(%from, %why, "heartbeat rejected; {}", why.remedy());
                 }
             }
         }
@@ -132,8 +114,8 @@ impl HeartbeatReceiver {
 }
 
 impl Codec {
-    pub fn new(digests: Digests, key: Key) -> Self {
-        Self(RwLock::new(Parameters { digests, key, tolerated: Vec::new() }))
+    pub fn new(name: Digest, key: Key) -> Self {
+        Self(RwLock::new(Parameters { name, key, tolerated: Vec::new() }))
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Parameters> {
@@ -167,59 +149,43 @@ impl Codec {
     }
 
     /// Sends with these from now on. The previous key is still tolerated.
-    pub fn switch(&self, digests: Digests, key: Key) {
+    pub fn switch(&self, name: Digest, key: Key) {
         let mut parameters = self.write();
         let previous = std::mem::replace(&mut parameters.key, key);
         parameters.tolerated.push(previous);
         parameters.tolerated.retain(|other| *other != key);
-        parameters.digests = digests;
+        parameters.name = name;
     }
 
     /// A codec for use inside TLS.
     pub fn without_key(&self) -> Self {
-        Self::new(self.read().digests, None)
+        Self::new(self.read().name, None)
     }
 
-    /// Builds the datagram of a heartbeat, for a receiver that is or is not known to read terms.
-    pub fn encode_heartbeat(&self, heartbeat: &Heartbeat, with_terms: bool) -> Vec<u8> {
-        let parameters = self.read();
-        if with_terms {
-            parameters.seal(parameters.digests.name, &[], &heartbeat.encode())
-        } else {
-            parameters.seal(
-                parameters.digests.settings,
-                &[],
-                &Heartbeat { terms: None, ..heartbeat.clone() }.encode(),
-            )
-        }
+    pub fn encode_heartbeat(&self, heartbeat: &Heartbeat) -> Vec<u8> {
+        self.seal(&[], &heartbeat.encode())
     }
 
     /// Builds the datagram with which a node asks for terms. A starting node may send it, because it is no heartbeat.
     pub fn encode_introduction(&self, node: NodeId) -> Vec<u8> {
         let from = Member { node, incarnation: 0 };
-        self.encode_heartbeat(&Heartbeat { from, reads_terms: true, ..Heartbeat::default() }, false)
+        self.encode_heartbeat(&Heartbeat { from, reads_terms: true, ..Heartbeat::default() })
     }
 
     /// Verifies a datagram and parses its heartbeat.
     ///
     /// # Errors
-    /// If the sender's key differs, its way of counting votes is unknown, or the heartbeat is malformed.
+    /// If the sender's key or cluster differs, its terms are missing, or the heartbeat is malformed.
     pub fn decode_heartbeat(&self, datagram: &[u8]) -> Result<Heartbeat, DecodeError> {
         let parameters = self.read();
         let (digest, plain) = parameters.unseal(&[], datagram)?;
         let heartbeat = Heartbeat::decode(&plain)?;
         match heartbeat.terms {
-            Some(_) if digest != parameters.digests.name => {
-                Err(DecodeError::ClusterName(heartbeat.from.node))
-            }
-            None if heartbeat.reads_terms && heartbeat.sent_ns == 0 => {
-                Err(DecodeError::Introduction(heartbeat.from.node))
-            }
-            None if heartbeat.reads_terms => {
-                Err(DecodeError::NoTerms { from: heartbeat.from, has_written: heartbeat.has_written() })
-            }
-            None if digest != parameters.digests.settings => Err(DecodeError::Configuration),
-            _ => Ok(heartbeat),
+            Some(_) if digest != parameters.name => Err(DecodeError::ClusterName),
+            Some(_) => Ok(heartbeat),
+            None if !heartbeat.reads_terms => Err(DecodeError::ObsoleteRelease),
+            None if heartbeat.sent_ns == 0 => Err(DecodeError::Introduction),
+            None => Err(DecodeError::NoTerms { from: heartbeat.from, has_written: heartbeat.has_written() }),
         }
     }
 
@@ -227,8 +193,7 @@ impl Codec {
     /// nonce. The header and `associated_data` are authenticated too. Without a key nothing is encrypted or
     /// authenticated.
     pub fn seal(&self, associated_data: &[u8], plain: &[u8]) -> Vec<u8> {
-        let parameters = self.read();
-        parameters.seal(parameters.digests.settings, associated_data, plain)
+        self.read().seal(associated_data, plain)
     }
 
     /// Reverses [`seal`](Self::seal), given the same associated data. The digest does not matter: a channel's first message
@@ -246,10 +211,10 @@ impl Parameters {
         [self.key].into_iter().chain(self.tolerated.iter().copied())
     }
 
-    fn seal(&self, digest: Digest, associated_data: &[u8], plain: &[u8]) -> Vec<u8> {
+    fn seal(&self, associated_data: &[u8], plain: &[u8]) -> Vec<u8> {
         let mut sealed = MAGIC.to_vec();
         sealed.push(if self.key.is_some() { ENCRYPTED } else { PLAIN });
-        sealed.extend_from_slice(&digest);
+        sealed.extend_from_slice(&self.name);
         let Some(key) = self.key else {
             sealed.extend_from_slice(plain);
             return sealed;

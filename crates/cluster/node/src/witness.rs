@@ -22,7 +22,7 @@ use crate::node::new_incarnation;
 use crate::shutdown::Shutdown;
 use crate::token_store::{TokenStore, TokenStoreError};
 use crate::view_store::{ViewStore, ViewStoreError};
-use crate::wire::{Codec, HeartbeatReceiver, reader_of_terms};
+use crate::wire::{Codec, DecodeError, HeartbeatReceiver};
 
 /// How often the shutdown flag is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -104,7 +104,8 @@ impl WitnessDaemon {
                 Err(source) => return Err(WitnessError::Socket { port: settings.port, source }),
             };
             let decoded = receiver.decode(&codec, &datagram[..len], from);
-            let reads_terms = reader_of_terms(&decoded).is_some();
+            let is_from_node =
+                matches!(decoded, Ok(_) | Err(DecodeError::NoTerms { .. } | DecodeError::ClusterName));
             let heartbeat = decoded.ok();
             let sender = heartbeat.as_ref().map(|heartbeat| heartbeat.from.node);
             if let Some(sender) = sender.filter(|sender| settings.nodes.iter().any(|node| node.id == *sender))
@@ -114,7 +115,7 @@ impl WitnessDaemon {
                 stats.last_seen.insert(sender, Instant::now());
             }
             let reply = heartbeat.and_then(|heartbeat| witness.handle_heartbeat(now(), heartbeat));
-            let reply = reply.or_else(|| reads_terms.then(|| witness.introduction()));
+            let reply = reply.or_else(|| is_from_node.then(|| witness.introduction()));
             if witness.write_history() != saved {
                 if let Err(why) = store.write(&witness.write_history().0) {
                     tracing::error!(%why, "cannot save the witness state; withholding the vote. Check /var/lib/corosync");
@@ -123,7 +124,7 @@ impl WitnessDaemon {
                 saved = witness.write_history();
             }
             if let Some(heartbeat) = reply {
-                socket.send_to(&codec.encode_heartbeat(&heartbeat, reads_terms), from);
+                socket.send_to(&codec.encode_heartbeat(&heartbeat), from);
             }
         }
         Ok(())

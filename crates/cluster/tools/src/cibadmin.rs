@@ -216,7 +216,7 @@ impl CommandLine {
         } else if self.modify {
             edit::modify(cib, target, needed()?, self.allow_create)?;
         } else if self.replace {
-            // Release 0.1.0 loaded a file whatever its version, which is how its backups are restored.
+            // A file is loaded whatever its version, because that is how a backup is restored.
             let accepts_older = self.xml_file.is_some() && manager::file().is_none();
             edit::replace(cib, target, needed()?, accepts_older)?;
             if !self.force && manager::file().is_none() && manager::erases_running_resources(cib)? {

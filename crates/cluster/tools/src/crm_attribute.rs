@@ -101,11 +101,7 @@ pub fn standby_command_line() -> clap::Command {
 }
 
 pub fn crm_attribute(args: Vec<OsString>) -> ExitCode {
-    let mut line: CommandLine = tool::parse(&args);
-    // Release 0.1.0 knew only promotion scores, and so needed no --promotion.
-    if line.is_change() && line.name.is_none() && line.pattern.is_none() && line.id.is_none() {
-        line.promotion.get_or_insert_default();
-    }
+    let line: CommandLine = tool::parse(&args);
     tool::run("crm_attribute", &args, &line.output, |output| line.execute(output))
 }
 

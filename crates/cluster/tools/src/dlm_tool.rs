@@ -201,7 +201,7 @@ fn lockspaces() -> CommandResult<Vec<LockspaceStatus>> {
     }
 }
 
-/// The state of a lock manager that speaks `dlm_controld`'s protocol. The first release fails the request.
+/// The state of a lock manager that speaks `dlm_controld`'s protocol.
 fn controld_status() -> Option<ControldStatus> {
     if let Ok(Reply::Controld(status)) = call(&Request::Controld) { status } else { None }
 }

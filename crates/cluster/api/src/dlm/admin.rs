@@ -27,8 +27,7 @@ pub enum Request {
     Plocks(String),
     /// Asks for the log of recent lockspace events.
     Events,
-    /// Asks for the cluster's state as the lock manager has it from Corosync. The first release does not know
-    /// this request, nor the next.
+    /// Asks for the cluster's state as the lock manager has it from Corosync.
     Controld,
     /// Confirms that a node which is waited for has been fenced (`dlm_tool fence_ack`).
     FenceAck(NodeId),

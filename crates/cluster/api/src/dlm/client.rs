@@ -69,10 +69,9 @@ pub enum ClientRequest {
     MarkClean,
     /// Subscribes to [`ClientEvent::RecoveryStarted`] and [`ClientEvent::RecoveryDone`] (`dlm_lockspace_ops`).
     /// The first event is a `RecoveryDone` with the current generation. Valid only if
-    /// [`ClientEvent::Joined`] had `has_kernel_peers`, because the first release does not know it.
+    /// [`ClientEvent::Joined`] had `has_kernel_peers`.
     WatchRecovery,
-    /// Lets a later connection take over this client with this random token. Valid only if
-    /// [`ClientEvent::Joined`] had `can_resume`.
+    /// Lets a later connection take over this client with this random token.
     AllowResume(u64),
     /// In place of `Join`, takes over the client that allowed this token, with its locks and POSIX locks, and
     /// closes that client's connection. Its waiting lock requests are cancelled.
@@ -139,11 +138,11 @@ pub enum ClientEvent {
     Joined {
         /// This node's slot, from 1 up, stable while the node is a member. GFS2 uses journal `slot - 1`.
         slot: u16,
-        /// Nodes with the kernel's DLM can be members, and nodes of the first release cannot. GFS2 then
+        /// Nodes with the kernel's DLM can be members. GFS2 then
         /// coordinates journal recovery through its control lock.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         has_kernel_peers: bool,
-        /// The lock manager knows [`ClientRequest::AllowResume`], unlike that of the first release.
+        /// The lock manager knows [`ClientRequest::AllowResume`], as that of every supported release does.
         #[serde(default)]
         can_resume: bool,
     },

@@ -12,12 +12,11 @@ use crate::task::Task;
 #[derive(Clone, Debug, Default)]
 pub struct MemberReport {
     pub report: Report,
-    /// `None` from release 0.1.0.
-    pub attributes: Option<NodeAttributes>,
+    pub attributes: NodeAttributes,
     /// The number of the last task that the member has received.
     pub received: u64,
-    /// The numbers of the received tasks that have not ended. `None` from release 0.1.0.
-    pub pending: Option<BTreeSet<u64>>,
+    /// The numbers of the received tasks that have not ended.
+    pub pending: BTreeSet<u64>,
     /// Everything on it is to be moved away or stopped.
     pub is_leaving: bool,
 }
@@ -48,8 +47,6 @@ pub(super) struct Member {
     latest: Option<MemberReport>,
     last_number: u64,
     issued: BTreeMap<u64, Issued>,
-    /// Resources that it would not probe, because its release does not know them.
-    unknown_to_it: BTreeSet<String>,
 }
 
 impl Member {
@@ -66,22 +63,6 @@ impl Member {
             (latest.received.min(self.last_number)..=self.last_number)
                 .all(|number| is_received(number, latest))
         })
-    }
-
-    pub fn is_of_first_release(&self) -> bool {
-        self.latest.as_ref().is_some_and(|latest| latest.attributes.is_none())
-    }
-
-    /// Whether its reports will show the end of a task.
-    pub fn confirms(&self, task: &Task) -> bool {
-        !self.is_of_first_release() || task.action_type().is_some_and(ActionType::is_verb)
-    }
-
-    /// Release 0.1.0 counts a cleanup like a task.
-    pub fn count_unconfirmed(&mut self, task: &Task) {
-        if matches!(task, Task::ClearFailures { .. } | Task::DeleteHistory { .. }) {
-            self.next_number();
-        }
     }
 
     pub fn is_busy(&self) -> bool {
@@ -134,27 +115,13 @@ impl Member {
 
     pub fn status(&self, configuration: &Configuration, node: &Node) -> Option<NodeStatus> {
         let MemberReport { report, attributes, is_leaving, .. } = self.latest.as_ref()?;
-        let none = NodeAttributes::new();
-        Some(member_status(configuration, node, report, attributes.as_ref().unwrap_or(&none), *is_leaving))
+        Some(member_status(configuration, node, report, attributes, *is_leaving))
     }
 
-    pub fn receive(&mut self, mut new: MemberReport) -> News {
-        let has_ended = |number: &u64, issued: &mut Issued| {
-            let is_running = |id: &str| new.report.get(id).is_some_and(|instance| instance.running.is_some());
-            let is_pending = match &new.pending {
-                Some(pending) => pending.contains(number),
-                None => issued.task.resource().is_some_and(is_running),
-            };
-            *number <= new.received && !is_pending
-        };
+    pub fn receive(&mut self, new: MemberReport) -> News {
+        let has_ended =
+            |number: &u64, _: &mut Issued| *number <= new.received && !new.pending.contains(number);
         let ended: Vec<Issued> = self.issued.extract_if(.., has_ended).map(|(_, issued)| issued).collect();
-        if new.attributes.is_none() {
-            let probed = ended.iter().filter(|issued| issued.task.action_type() == Some(ActionType::Monitor));
-            self.unknown_to_it.extend(probed.filter_map(|issued| issued.task.resource()).map(str::to_owned));
-            self.unknown_to_it.retain(|id| !new.report.contains_key(id));
-            let absent = Instance { condition: Condition::Absent, ..Instance::default() };
-            new.report.extend(self.unknown_to_it.iter().map(|id| (id.clone(), absent.clone())));
-        }
         let news = match &self.latest {
             Some(old) => compare(old, &new, &ended),
             None => News { is_surprising: true, ..News::default() },
@@ -187,7 +154,7 @@ fn compare(old: &MemberReport, new: &MemberReport, ended: &[Issued]) -> News {
         is_unchanged(both(id)) && (foreseen.contains(id.as_str()) || state(both(id)[0]) == state(both(id)[1]))
     };
     let published = |member: &MemberReport| -> Vec<(String, String)> {
-        let all = member.attributes.iter().flatten();
+        let all = member.attributes.iter();
         all.filter_map(|(name, attribute)| Some((name.clone(), attribute.published.clone()?))).collect()
     };
     let are_attributes_changed = published(old) != published(new);

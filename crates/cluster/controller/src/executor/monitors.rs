@@ -78,7 +78,7 @@ impl Monitors {
 }
 
 /// Pacemaker does not monitor a promoted instance unless an operation has that role. Here the operations without a
-/// role then apply, as they did in release 0.1.0.
+/// role then apply, so that a failure is not missed.
 fn recurring(definition: &Definition, level: Level) -> Vec<&Operation> {
     let with_role = |roles: &[Option<Role>]| -> Vec<&Operation> {
         let all = definition.primitive().operations.iter();

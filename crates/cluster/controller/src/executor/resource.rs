@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager_api::{Condition, Instance, Level, Verb};
-use cluster_model::{Agent, Attributes, Call, Configuration, Definition, Outcome, Primitive, exit_code};
+use cluster_model::{Agent, Attributes, Call, Configuration, Definition, Outcome, exit_code};
 use units::Instant;
 
 use super::Completion;
@@ -353,24 +353,6 @@ impl LocalResource {
             now,
         );
         true
-    }
-
-    /// Returns whether anything has expired. A failed stop does not.
-    pub fn expire_failures(&mut self, context: &Context, now: Time) -> bool {
-        let summary = self.ledger.summary();
-        let Some(failure) = summary.failure.as_ref().filter(|_| summary.condition != Condition::Stuck) else {
-            return false;
-        };
-        let age_s = u64::try_from(now.unix_s).unwrap_or_default().saturating_sub(failure.at_s);
-        let has_expired =
-            |primitive: &Primitive| (1..=age_s).contains(&primitive.options.failure_timeout.as_secs());
-        let is_due =
-            self.next_verb().is_none() && context.configuration.primitive(&self.id).is_some_and(has_expired);
-        if is_due {
-            self.ledger.clear_failures();
-            self.arm_monitors(context, now.monotonic);
-        }
-        is_due
     }
 
     /// That an inactive resource was probed says nothing once it has been removed or has another agent. Returns

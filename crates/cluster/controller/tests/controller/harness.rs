@@ -29,9 +29,6 @@ pub struct Cluster {
     pub controller: Controller,
     pub executors: BTreeMap<&'static str, Executor>,
     pub leaving: BTreeSet<&'static str>,
-    /// These nodes report as release 0.1.0 does.
-    pub old: BTreeSet<&'static str>,
-    pub unconfirmed: Vec<String>,
     pub now_s: u64,
     received: BTreeMap<String, u64>,
     running: Vec<(&'static str, Call)>,
@@ -45,8 +42,6 @@ impl Cluster {
             controller: Controller::new("a", ["a", "b"].map(str::to_owned)),
             executors: ["a", "b"].map(|node| (node, Executor::new(node, Arc::default()))).into(),
             leaving: BTreeSet::new(),
-            old: BTreeSet::new(),
-            unconfirmed: Vec::new(),
             now_s: 0,
             received: BTreeMap::new(),
             running: Vec::new(),
@@ -73,15 +68,13 @@ impl Cluster {
                     let Job::Agent(call) = job else { panic!("unexpected unfencing") };
                     self.running.push((node, call));
                 }
-                let is_new = !self.old.contains(node);
-                let mut report = MemberReport {
+                let report = MemberReport {
                     report: executor.report(),
-                    attributes: is_new.then(|| executor.attributes()),
+                    attributes: executor.attributes(),
                     received: self.received.get(*node).copied().unwrap_or_default(),
-                    pending: is_new.then(|| executor.pending(Origin::Session(1))),
+                    pending: executor.pending(Origin::Session(1)),
                     is_leaving: self.leaving.contains(node),
                 };
-                report.report.values_mut().filter(|_| !is_new).for_each(|instance| instance.history = None);
                 self.controller.receive(node, report, now);
             }
             // `crm_resource --wait` may ask between the reports and the poll.
@@ -94,9 +87,6 @@ impl Cluster {
                         let ticket = Ticket { origin: Origin::Session(1), number };
                         self.executors.get_mut(&*node).unwrap().submit(ticket, task, now);
                         self.received.insert(node, number);
-                    }
-                    Output::Unconfirmed { node, task } => {
-                        self.unconfirmed.push(format!("{} on {node}", task.action().unwrap()))
                     }
                     Output::Fence(_) | Output::Warn(_) => {}
                 }

@@ -93,46 +93,11 @@ fn a_held_promotion_waits_with_its_notification_and_what_follows_it() {
 }
 
 #[test]
-fn a_resource_migrates_only_if_every_member_can_do_that() {
-    for (old, expected) in [
-        (None, &["migrate_to vm on a", "migrate_from vm on b", "stop vm on a"][..]),
-        (Some("b"), &["stop vm on a", "start vm on b"][..]),
-    ] {
-        let mut cluster = Cluster::new(&format!("{VM}\nlocation l vm inf: a"));
-        cluster.old.extend(old);
-        cluster.settle();
-        cluster.configure(&format!("{VM}\nlocation l vm inf: b"));
-        assert_eq!(cluster.settle(), expected);
-    }
-}
-
-#[test]
-fn members_of_the_first_release_are_managed_from_their_summaries() {
-    let site = |ip: u8| {
-        format!("{MIRROR}\nprimitive ip IPaddr2 params ip=10.0.0.{ip}\nlocation l ip inf: b")
-            .replace("ms disks disk", "ms disks disk meta notify=true")
-    };
-    let mut cluster = Cluster::new(&site(1));
-    cluster.old.extend(["a", "b"]);
-    assert_eq!(cluster.settle().last().unwrap(), "start fs on a");
-    assert!(cluster.unconfirmed.contains(&"notify on b".to_owned()));
-    cluster.configure(&site(2));
-    assert_eq!(cluster.settle(), ["stop ip on b", "start ip on b"]);
-    cluster.configure(&site(2));
-    assert!(cluster.settle().is_empty());
-}
-
-#[test]
-fn a_resource_that_an_old_member_does_not_know_runs_elsewhere() {
-    let text = "primitive new ocf:test:a\nlocation l new 100: b";
-    let mut cluster = Cluster::new(text);
-    cluster.old.insert("b");
-    cluster
-        .executors
-        .get_mut("b")
-        .unwrap()
-        .configure(crate::harness::configuration(""), crate::harness::at(0));
-    assert_eq!(cluster.settle(), ["start new on a"]);
+fn a_resource_that_allows_it_migrates() {
+    let mut cluster = Cluster::new(&format!("{VM}\nlocation l vm inf: a"));
+    cluster.settle();
+    cluster.configure(&format!("{VM}\nlocation l vm inf: b"));
+    assert_eq!(cluster.settle(), ["migrate_to vm on a", "migrate_from vm on b", "stop vm on a"]);
 }
 
 #[test]

@@ -92,8 +92,7 @@ pub struct Lockspace {
     recovery_sequence: u64,
     /// The id of the latest recovery request that this node sent.
     last_rcom_id: u64,
-    /// All members follow the kernel's rules for a resource that its master has dropped. The first release has
-    /// others.
+    /// All members follow the kernel's rules for a resource that its master has dropped.
     has_kernel_peers: bool,
     /// The local requests that this node has sent as the resource's directory node. Some are answered.
     directory_requests: BTreeSet<u32>,

@@ -21,11 +21,6 @@ pub struct Checkpoint {
 }
 
 impl Membership {
-    /// Whether all members would wait through a pause. Releases up to 0.2.0 do not.
-    pub fn may_pause(&self) -> bool {
-        self.member_heartbeats().all(|heartbeat| heartbeat.reads_terms)
-    }
-
     /// `None` unless the view is settled, no node outside it matters to its lease, and all members know of the pause.
     pub fn checkpoint(&self, now: Instant) -> Option<Checkpoint> {
         let (own, since) = (self.build_heartbeat(now), self.pausing_since?);

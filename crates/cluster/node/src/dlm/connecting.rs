@@ -1,6 +1,6 @@
 //! Opens and accepts the connections between lock managers, with or without TLS.
 //!
-//! TLS has a port of its own, because the kernel's DLM and release 0.1.0 take a handshake for a broken peer.
+//! TLS has a port of its own, because the kernel's DLM takes a handshake for a broken peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

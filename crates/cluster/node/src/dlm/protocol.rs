@@ -1,7 +1,7 @@
 //! Keeps the lock manager's two protocols for lockspace membership apart. Neither sees the other's members, so
 //! each side would mount a file system as if it were alone.
 //!
-//! Corosync's process groups show what runs on each node, also on nodes of release 0.1.0.
+//! Corosync's process groups show what runs on each node.
 
 use cluster_bindings::corosync::{CorosyncError, ProcessGroup};
 use cluster_conf::DlmSettings;

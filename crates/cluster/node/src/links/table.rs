@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster_conf::{Settings, Witness, WitnessLocation};
 use cluster_format::{NodeId, WITNESS};
@@ -24,7 +23,6 @@ pub struct LinkTable {
     /// The addresses of the other nodes and the witness, one for each link.
     peers: Addresses,
     sends_heartbeats: bool,
-    token: Duration,
 }
 
 fn resolve_all(settings: &Settings, with_witness: bool) -> Result<Addresses, StartError> {
@@ -81,7 +79,7 @@ impl LinkTable {
                 {
                     tracing::warn!(%address, "link {link} is not used: its address is not local; check corosync.conf and the network interfaces");
                 }
-                return Ok(Self { id, own, configured, peers, sends_heartbeats, token: settings.token });
+                return Ok(Self { id, own, configured, peers, sends_heartbeats });
             }
         }
         let names: Vec<_> = settings.nodes.iter().flat_map(|node| &node.addresses).cloned().collect();
@@ -106,15 +104,11 @@ impl LinkTable {
             }
             own.extend(socket.map(|socket| (link, (address, socket))));
         }
-        Ok(Self { own, configured, peers, token: settings.token, ..*self })
+        Ok(Self { own, configured, peers, ..*self })
     }
 
     pub fn id(&self) -> NodeId {
         self.id
-    }
-
-    pub(super) fn token(&self) -> Duration {
-        self.token
     }
 
     pub(super) fn sockets(&self) -> impl Iterator<Item = (usize, &Arc<dyn Datagrams>)> {

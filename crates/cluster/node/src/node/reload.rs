@@ -19,7 +19,6 @@ use super::{Node, State, new_incarnation};
 use crate::configured::{ConfigurationError, Configured};
 use crate::links::{LinkTable, StartError};
 use crate::token_store::TokenStoreError;
-use crate::wire::Digests;
 use checks::Obstacle;
 
 /// A prepared reload whose director has not come back by then gives way to another.
@@ -123,7 +122,7 @@ impl Node {
         let answer = |(member, pending): (Member, _)| {
             let result = match self.receive(pending) {
                 Some(PeerReply::Reloaded(result)) => result,
-                _ => Err("no answer; it is unreachable, or runs release 0.2.0 or earlier".to_owned()),
+                _ => Err("it does not answer".to_owned()),
             };
             (self.state().name_of(member.node), result)
         };
@@ -209,7 +208,7 @@ impl Node {
         checks::check_members(&state, &configured, &links, self.channels.codec().key())?;
         let Configured { settings, key } = configured;
         let config = settings.config();
-        self.channels.codec().switch(Digests::of(&settings), key);
+        self.channels.codec().switch(settings.name_digest(), key);
         state.links.replace(links);
         let members = &state.backend.view().members;
         let absent =

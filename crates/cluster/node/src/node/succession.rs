@@ -37,8 +37,6 @@ pub struct NodeSnapshot {
 pub enum NodeObstacle {
     #[error("Corosync would take a new process for a failure")]
     OnCorosync,
-    #[error("another member runs release 0.2.0 or earlier, and would not wait")]
-    OldMember,
     #[error("corosync.conf or the key has changed on disk; run `corosync-cfgtool -R` first")]
     FilesChanged,
     #[error("this node has no quorum, or only with the witness")]
@@ -56,9 +54,7 @@ impl Node {
         let state = self.state();
         let settings = &state.settings;
         let membership = state.backend.builtin().ok_or(NodeObstacle::OnCorosync)?;
-        if !membership.may_pause() {
-            Err(NodeObstacle::OldMember)
-        } else if !settings.has_same_effect(&files.settings) || self.channels.codec().key() != files.key {
+        if !settings.has_same_effect(&files.settings) || self.channels.codec().key() != files.key {
             Err(NodeObstacle::FilesChanged)
         } else if state.write_lease.until <= now()
             || !membership.would_keep_lease(now(), &settings.config(), false)
@@ -124,7 +120,6 @@ impl Node {
             bound_until: Instant(snapshot.bound_until_ns),
         };
         let mut state = self.state();
-        state.links.expect_terms(checkpoint.peers.iter().map(|peer| peer.from.node));
         state.write_lease = WriteLease { view: checkpoint.own.view, until: checkpoint.write_lease_until };
         state.backend = MembershipBackend::Builtin(Box::new(Membership::resume(
             state.settings.config(),

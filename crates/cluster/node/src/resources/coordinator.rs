@@ -63,11 +63,11 @@ struct Follower {
     /// The CIB that it was sent last.
     sent_cib: Option<String>,
     /// What it knows of absent nodes.
-    absences: Option<AbsenceStates>,
+    absences: AbsenceStates,
     /// What it was told of them since.
     sent_absent: Option<Absent>,
     sbd_slots: SbdSlots,
-    shutdown: Option<ShutdownReport>,
+    shutdown: ShutdownReport,
     sent_locks: Option<LockTable>,
     /// The requests that are answered when its report has this number.
     awaiting_report: BTreeMap<u64, Requester>,
@@ -231,9 +231,10 @@ impl Term<'_> {
                 shutdown,
                 sbd_slots,
             } => {
-                shutdown.iter().for_each(|own| self.shutdown_locks.merge(&own.locks));
-                (follower.shutdown, follower.sbd_slots) = (shutdown, sbd_slots);
-                if attributes.is_some() && self.controller.latest(name).is_none() {
+                self.shutdown_locks.merge(&shutdown.locks);
+                follower.shutdown = shutdown;
+                follower.sbd_slots = sbd_slots;
+                if self.controller.latest(name).is_none() {
                     follower.send(&CoordinatorMessage::Capable);
                 }
                 if follower.absences != absence_states {

@@ -5,8 +5,7 @@ use cluster_manager_api::Reply;
 use cluster_model::Primitive;
 use jiff::ZonedDateTime;
 
-/// Sets `has_lock_manager` in a status reply. The local daemon derives it from the reply's CIB, because the
-/// coordinator may be of an older release.
+/// Sets `has_lock_manager` in a status reply.
 pub fn with_lock_manager_flag(mut reply: Reply) -> Reply {
     if let Reply::Status(status) = &mut reply {
         let has_it = |cib: Element| {
@@ -14,7 +13,7 @@ pub fn with_lock_manager_flag(mut reply: Reply) -> Reply {
         };
         // `crm` polls the status, so the CIB is read only if it can name the agent.
         status.has_lock_manager =
-            Some(status.cib.contains("controld") && Element::parse(&status.cib).is_ok_and(has_it));
+            status.cib.contains("controld") && Element::parse(&status.cib).is_ok_and(has_it);
     }
     reply
 }
@@ -34,7 +33,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_gets_the_same_answer_with_and_without_the_flag() {
+    fn a_client_learns_whether_a_lock_manager_is_configured() {
         for (text, expected) in [
             ("primitive dlm ocf:pacemaker:controld\nclone dlms dlm", true),
             ("primitive dlm ocf:lockstep:controld\ngroup base dlm\nclone bases base", true),
@@ -46,7 +45,6 @@ mod tests {
             let mut cib = cluster_cib::empty();
             crm::update(&mut cib, crm::read(&sources, file).unwrap()).unwrap();
             let reply = Reply::Status(Box::new(Status { cib: cib.to_string(), ..Status::default() }));
-            assert_eq!(expects_lock_manager(&reply), expected, "{text}");
             assert_eq!(expects_lock_manager(&with_lock_manager_flag(reply)), expected, "{text}");
         }
     }

@@ -1,14 +1,11 @@
 //! The messages between the coordinator and the members.
-//!
-//! A node of release 0.1.0 drops the connection over a variant that it does not know. The later variants are
-//! therefore sent only to a node that has shown that it knows them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_controller::{LockTable, Task};
 use cluster_engine::dlm::LockspaceUpdate;
 use cluster_format::{NodeId, ViewId};
-use cluster_manager_api::{AttributeUpdate, NodeAttributes, Reply, Report, Request, Verb};
+use cluster_manager_api::{AttributeUpdate, NodeAttributes, Reply, Report, Request};
 use serde::{Deserialize, Serialize};
 
 use crate::dlm::LockspaceReports;
@@ -21,7 +18,7 @@ pub fn wire_view_id(view: ViewId) -> WireViewId {
     (view.coordinator.node, view.coordinator.incarnation, view.number)
 }
 
-/// `Execute`, `CleanUp`, `Task`, `SetAttribute` and `Fail` share one sequence of numbers on each connection,
+/// `CleanUp`, `Task`, `SetAttribute` and `Fail` share one sequence of numbers on each connection,
 /// counted from 1.
 #[derive(Debug, Deserialize, Serialize)]
 pub enum CoordinatorMessage {
@@ -30,12 +27,6 @@ pub enum CoordinatorMessage {
     Hello(WireViewId),
     #[serde(rename = "Keep")]
     StoreCib(String),
-    /// Release 0.1.0's form of a task.
-    #[serde(rename = "Do")]
-    Execute {
-        number: u64,
-        command: Command,
-    },
     /// Asks for a notification that another instance of a primitive has started or is gone.
     #[serde(rename = "Other")]
     PeerChanged {
@@ -53,10 +44,8 @@ pub enum CoordinatorMessage {
     Reply(u64, Reply),
     /// The member always answers it with a report of its lockspaces.
     Lockspaces(LockspaceUpdate),
-    /// Only for members whose reports have `absence_states`.
     Absent(Absent),
-    /// The coordinator is later than release 0.1.0. This variant and those below are only for members whose
-    /// reports have `attributes`.
+    /// A member of release 0.3.0 forwards no request about attributes or failures until it has received this.
     Capable,
     Task {
         number: u64,
@@ -70,17 +59,9 @@ pub enum CoordinatorMessage {
         number: u64,
         resource: String,
     },
-    /// Only for members whose reports have `shutdown`.
     ShutdownLocks(LockTable),
     /// The first and only message of a connection from another node's fencer.
     Fencer(crate::node::FencerMessage),
-}
-
-#[derive(Debug, Deserialize, Serialize)]
-pub struct Command {
-    pub node: String,
-    pub resource: String,
-    pub operation: Verb,
 }
 
 /// What every member has to know of absent nodes, in case it is the next coordinator.
@@ -93,13 +74,13 @@ pub struct Absent {
     pub unmanaged: BTreeMap<NodeId, BTreeSet<String>>,
     /// The unclean nodes that something waits for.
     pub awaited: BTreeSet<NodeId>,
-    /// The slots of members and absent nodes. Releases up to 0.3.0 do not send this.
+    /// The slots of members and absent nodes. Release 0.3.0 does not send this.
     #[serde(default)]
     pub sbd_slots: SbdSlots,
 }
 
 /// A member's part in `shutdown-lock`.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 pub struct ShutdownReport {
     /// It is leaving because it was told to, and not because it has lost quorum.
     pub is_shutting_down: bool,
@@ -118,18 +99,14 @@ pub enum MemberMessage {
         /// The node was lost, and is stopping what the others have taken over.
         #[serde(rename = "is_left_over")]
         is_evicted: bool,
-        /// What it knows of absent nodes. Release 0.1.0 sends neither this nor the following fields.
-        #[serde(default, rename = "fates")]
-        absence_states: Option<AbsenceStates>,
-        #[serde(default)]
-        attributes: Option<NodeAttributes>,
+        /// What it knows of absent nodes.
+        #[serde(rename = "fates")]
+        absence_states: AbsenceStates,
+        attributes: NodeAttributes,
         /// The numbers of the tasks that have not ended.
-        #[serde(default)]
-        pending: Option<BTreeSet<u64>>,
-        /// Releases up to 0.2.0 do not send this.
-        #[serde(default)]
-        shutdown: Option<ShutdownReport>,
-        /// Its own slot, and those of absent nodes. Releases up to 0.3.0 do not send this.
+        pending: BTreeSet<u64>,
+        shutdown: ShutdownReport,
+        /// Its own slot, and those of absent nodes. Release 0.3.0 does not send this.
         #[serde(default)]
         sbd_slots: SbdSlots,
     },
@@ -139,8 +116,7 @@ pub enum MemberMessage {
         cib: String,
         /// The others have gone on without this node since it stored the CIB.
         is_stale: bool,
-        /// The node has the CIB only in memory, because its disk has failed. Releases up to 0.2.0 never do.
-        #[serde(default)]
+        /// The node has the CIB only in memory, because its disk has failed.
         is_unsaved: bool,
     },
     /// A local client's request, with an id for the reply.

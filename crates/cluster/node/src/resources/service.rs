@@ -155,9 +155,6 @@ impl ResourceService {
             if state.cib.refresh(&self.node) {
                 state.apply_cib(&self.node, &self.fencer);
             }
-            if state.session.as_ref().is_some_and(|session| !session.is_capable()) {
-                state.executor.expire_failures(now());
-            }
             if self.start_jobs(&mut state) {
                 self.changed.notify_all();
             }

@@ -4,8 +4,8 @@ use cluster_format::Config;
 
 use super::*;
 
-fn codec(settings: u8, name: u8, key: Option<u8>) -> Codec {
-    Codec::new(Digests { settings: [settings; 8], name: [name; 8] }, key.map(|key| [key; 32]))
+fn codec(name: u8, key: Option<u8>) -> Codec {
+    Codec::new([name; 8], key.map(|key| [key; 32]))
 }
 
 fn heartbeat() -> Heartbeat {
@@ -15,17 +15,14 @@ fn heartbeat() -> Heartbeat {
 
 #[test]
 fn decoding_needs_the_same_key_and_cluster_name() {
-    let (ours, plain) = (codec(1, 9, Some(1)), codec(1, 9, None));
-    let sealed = ours.encode_heartbeat(&heartbeat(), true);
-    assert_eq!(codec(2, 9, Some(1)).decode_heartbeat(&sealed), Ok(heartbeat()));
-    assert_eq!(codec(1, 9, Some(2)).decode_heartbeat(&sealed), Err(DecodeError::Key));
-    assert_eq!(codec(1, 8, Some(1)).decode_heartbeat(&sealed), Err(DecodeError::ClusterName(0)));
+    let (ours, plain) = (codec(9, Some(1)), codec(9, None));
+    let sealed = ours.encode_heartbeat(&heartbeat());
+    assert_eq!(codec(9, Some(1)).decode_heartbeat(&sealed), Ok(heartbeat()));
+    assert_eq!(codec(9, Some(2)).decode_heartbeat(&sealed), Err(DecodeError::Key));
+    assert_eq!(codec(8, Some(1)).decode_heartbeat(&sealed), Err(DecodeError::ClusterName));
     assert_eq!(plain.decode_heartbeat(&sealed), Err(DecodeError::Encrypted));
-    assert_eq!(
-        ours.decode_heartbeat(&plain.encode_heartbeat(&heartbeat(), true)),
-        Err(DecodeError::Unencrypted)
-    );
-    assert_eq!(plain.decode_heartbeat(&plain.encode_heartbeat(&heartbeat(), true)), Ok(heartbeat()));
+    assert_eq!(ours.decode_heartbeat(&plain.encode_heartbeat(&heartbeat())), Err(DecodeError::Unencrypted));
+    assert_eq!(plain.decode_heartbeat(&plain.encode_heartbeat(&heartbeat())), Ok(heartbeat()));
     for at in 0..sealed.len() {
         assert!(ours.decode_heartbeat(&sealed[..at]).is_err());
         let mut changed = sealed.clone();
@@ -35,28 +32,25 @@ fn decoding_needs_the_same_key_and_cluster_name() {
 }
 
 #[test]
-fn only_an_earlier_release_with_the_same_settings_may_leave_out_its_terms() {
-    let (ours, earlier) = (codec(1, 9, Some(1)), Heartbeat::default());
-    let sealed = ours.encode_heartbeat(&earlier, false);
-    assert_eq!(ours.decode_heartbeat(&sealed), Ok(earlier));
-    assert_eq!(reader_of_terms(&ours.decode_heartbeat(&sealed)), None);
-    assert_eq!(codec(2, 9, Some(1)).decode_heartbeat(&sealed), Err(DecodeError::Configuration));
-    let first = ours.decode_heartbeat(&ours.encode_heartbeat(&heartbeat(), false));
+fn a_heartbeat_without_terms_is_never_accepted() {
+    let ours = codec(9, Some(1));
+    let decoded = |heartbeat| ours.decode_heartbeat(&ours.encode_heartbeat(&heartbeat));
+    assert_eq!(decoded(Heartbeat::default()), Err(DecodeError::ObsoleteRelease));
     assert_eq!(
-        (reader_of_terms(&first), first),
-        (Some(0), Err(DecodeError::NoTerms { from: Member::default(), has_written: false }))
+        decoded(Heartbeat { terms: None, ..heartbeat() }),
+        Err(DecodeError::NoTerms { from: Member::default(), has_written: false })
     );
-    assert_eq!(ours.decode_heartbeat(&ours.encode_introduction(3)), Err(DecodeError::Introduction(3)));
+    assert_eq!(ours.decode_heartbeat(&ours.encode_introduction(3)), Err(DecodeError::Introduction));
 }
 
 #[test]
 fn two_machines_understand_each_other_at_every_step_of_a_change_of_key() {
     for (old, new) in [(Some(1), Some(2)), (None, Some(2)), (Some(1), None)] {
-        let (a, b, stale) = (codec(1, 9, old), codec(1, 9, old), codec(1, 9, old));
+        let (a, b, stale) = (codec(9, old), codec(9, old), codec(9, old));
         let hears = |to: &Codec, from: &Codec| to.unseal(&[], &from.seal(&[], b"x")).is_ok();
         let key = new.map(|key| [key; 32]);
         let steps: [&dyn Fn(&Codec); 3] =
-            [&|it| assert!(it.tolerate(key)), &|it| it.switch(Digests::default(), key), &|it| {
+            [&|it| assert!(it.tolerate(key)), &|it| it.switch(Digest::default(), key), &|it| {
                 it.stop_tolerating(|_| true)
             }];
         for (step, machine) in steps.iter().flat_map(|step| [(step, &a), (step, &b)]) {

@@ -179,7 +179,7 @@ impl Snapshot {
         Source::live()?.read(&ZonedDateTime::now())
     }
 
-    /// The same with the fencing history. Files and daemons of release 0.1.0 have none.
+    /// The same with the fencing history. A file has none.
     pub fn load_with_history() -> Result<Self, LoadError> {
         let snapshot = Self::load()?;
         let history = snapshot.daemon().and_then(|_| fencing::history(false).ok());

@@ -246,9 +246,9 @@ impl World {
         };
         let report = Box::new(MemberReport {
             report: executor.report(),
-            attributes: Some(executor.attributes()),
+            attributes: executor.attributes(),
             received: *received,
-            pending: Some(executor.pending(Origin::Session(*session))),
+            pending: executor.pending(Origin::Session(*session)),
             is_leaving: *is_leaving,
         });
         let event =
@@ -420,7 +420,6 @@ impl World {
                     self.after(SECOND_MS, Event::Lose(fence.node));
                 }
                 Output::Warn(warning) => self.trace(|| warning),
-                Output::Unconfirmed { .. } => self.fail("a member was taken for an old release".to_owned()),
             }
         }
     }

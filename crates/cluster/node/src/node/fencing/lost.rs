@@ -233,7 +233,7 @@ impl Loss<'_> {
             return Some(Duration::ZERO);
         }
         drop(state);
-        // A lower member may just not have its write lease yet, or be of release 0.1.0 and at work without saying so.
+        // A lower member may just not have its write lease yet.
         let has_lower = node.members().iter().any(|peer| peer.node < node.id);
         let waited = self.unclaimed_since.get_or_insert_with(Instant::now).elapsed();
         node.token().checked_sub(waited).filter(|_| has_lower).map(|left| left.min(FENCE_INTERVAL))

@@ -1,6 +1,4 @@
 //! What the fencers of a view say to each other. Each message has a TCP connection of its own.
-//!
-//! A node of release 0.1.0 closes the connection without an answer. It fences lost nodes by itself.
 
 use std::io;
 use std::net::SocketAddr;

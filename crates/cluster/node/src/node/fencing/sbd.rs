@@ -25,7 +25,7 @@ use crate::witness_disk;
 
 const INTERVAL_MAX: Duration = Duration::from_millis(200);
 
-/// The longest pause between two announcements to a member that does not answer, as release 0.1.0 never does.
+/// The longest pause between two announcements to a member that does not answer.
 const ANNOUNCEMENT_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Members have exchanged their promises this long after their view has got a write lease.

@@ -109,13 +109,10 @@ pub(super) fn check_members(
     {
         return Err(Obstacle::FreesWitness);
     }
-    let is_same = old.digest() == new.settings.digest();
     let keeps_witness = location(&old) == location(&new.settings)
         && match location(&old) {
-            Some(WitnessLocation::Machine(_)) => {
-                key == new.key && (is_same || state.links.reads_terms(WITNESS))
-            }
-            _ => is_same,
+            Some(WitnessLocation::Machine(_)) => key == new.key,
+            _ => old.digest() == new.settings.digest(),
         };
     match (would_keep_lease(keeps_witness), would_keep_lease(true)) {
         (true, _) => Ok(()),

@@ -95,7 +95,7 @@ impl Term<'_> {
         }
         self.verdict.holds = holds;
         self.verdict.is_reached = true;
-        for follower in self.followers.values_mut().filter(|follower| follower.absences.is_some()) {
+        for follower in self.followers.values_mut() {
             if follower.sent_absent.as_ref() != Some(&absent) {
                 follower.send(&CoordinatorMessage::Absent(absent.clone()));
                 follower.sent_absent = Some(absent.clone());
@@ -104,8 +104,7 @@ impl Term<'_> {
     }
 
     fn attributes_of(&self, configuration: &Configuration, member: &str) -> Attributes {
-        let transient =
-            self.controller.latest(member).into_iter().flat_map(|latest| latest.attributes.iter().flatten());
+        let transient = self.controller.latest(member).into_iter().flat_map(|latest| &latest.attributes);
         let published =
             transient.filter_map(|(name, attribute)| Some((name.clone(), attribute.published.clone()?)));
         configuration.node_attributes(member, &published.collect(), false)
@@ -127,7 +126,7 @@ impl Term<'_> {
     pub(super) fn pooled_states(&self, is_in_maintenance: bool) -> BTreeMap<String, AbsenceState> {
         let least = if is_in_maintenance { AbsenceState::UnseenInMaintenance } else { AbsenceState::Unseen };
         let best = |node: NodeId| {
-            let known = self.followers.values().filter_map(|follower| follower.absences.as_ref()?.get(&node));
+            let known = self.followers.values().filter_map(|follower| follower.absences.get(&node));
             known.chain(self.membership.absence_states.get(&node)).fold(&least, Ord::max).clone()
         };
         let absent = self.coordinator.node.names().filter(|(_, name)| !self.followers.contains_key(name));

@@ -18,7 +18,7 @@ use crate::shutdown::Shutdown;
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A refusal lasts until an administrator acts, and each attempt costs a handshake.
-const TLS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const REFUSAL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Coordinator {
     /// Starts a thread for each member and one that watches the membership. They end once `is_over` is set.
@@ -28,6 +28,7 @@ impl Coordinator {
             let (name, node, channels) = (name.clone(), Arc::clone(&self.node), Arc::clone(&self.channels));
             let (resources, inbox, is_over) = (Arc::clone(&self.resources), inbox.clone(), is_over.clone());
             threads::spawn(move || {
+                let mut was_unreadable = false;
                 for attempt in (0_usize..).take_while(|_| !is_over.is_set()) {
                     // A reload may have changed them.
                     let addresses = node.membership().members.remove(&name).unwrap_or_default();
@@ -39,8 +40,16 @@ impl Coordinator {
                         address
                             .map_or(Ok(()), |address| follow_remote(&name, address, &channels, view, &inbox))
                     };
-                    let is_refused = ended.is_err_and(|why| tls::Error::within(&why).is_some());
-                    threads::sleep(if is_refused { TLS_RETRY_INTERVAL } else { RECONNECT_INTERVAL });
+                    let is_unreadable = ended.as_ref().is_err_and(is_unreadable_message);
+                    if is_unreadable && !std::mem::replace(&mut was_unreadable, true) {
+                        tracing::error!(
+                            node = name,
+                            "cannot read a member's report, so no resource is managed; if it runs Lockstep 0.2.0 or earlier, upgrade it to 0.3.0 first"
+                        );
+                    }
+                    let is_refused =
+                        is_unreadable || ended.is_err_and(|why| tls::Error::within(&why).is_some());
+                    threads::sleep(if is_refused { REFUSAL_RETRY_INTERVAL } else { RECONNECT_INTERVAL });
                 }
             });
         }
@@ -56,6 +65,11 @@ impl Coordinator {
             }
         });
     }
+}
+
+/// Corosync admits a node of any release, whereas the built-in membership rejects the heartbeats of obsolete ones.
+fn is_unreadable_message(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<serde_json::Error>())
 }
 
 fn follow_remote(
@@ -87,9 +101,16 @@ fn follow_local(
 fn follow(name: &str, Channel { to, mut from, .. }: Channel, inbox: &Sender<Event>) -> io::Result<()> {
     let closed = |_| io::Error::from(io::ErrorKind::ConnectionAborted);
     inbox.send(Event::Connected(name.to_owned(), to)).map_err(closed)?;
-    while let Ok(message) = from.receive() {
-        from.clear_read_timeout()?;
-        inbox.send(Event::Message(name.to_owned(), message)).map_err(closed)?;
+    loop {
+        match from.receive() {
+            Ok(message) => {
+                from.clear_read_timeout()?;
+                inbox.send(Event::Message(name.to_owned(), message)).map_err(closed)?;
+            }
+            Err(why) => {
+                inbox.send(Event::Disconnected(name.to_owned())).map_err(closed)?;
+                return Err(why);
+            }
+        }
     }
-    inbox.send(Event::Disconnected(name.to_owned())).map_err(closed)
 }

@@ -1,13 +1,12 @@
-//! Carries out the controller's outputs, also on members of release 0.1.0.
+//! Carries out the controller's outputs.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_controller::{Output, Task};
-use cluster_manager_api::Verb;
+use cluster_controller::Output;
 
 use super::{Event, Term};
-use crate::resources::message::{Command, CoordinatorMessage};
+use crate::resources::message::CoordinatorMessage;
 
 impl Term<'_> {
     pub(super) fn carry_out(&mut self, output: Output) {
@@ -18,18 +17,7 @@ impl Term<'_> {
                 {
                     tracing::info!(resource, node, "{action}");
                 }
-                let message = match task {
-                    Task::Run { resource, action, .. } if !self.is_capable(&node) => {
-                        let command =
-                            Command { node: node.clone(), resource, operation: Verb::standing_for(&action) };
-                        CoordinatorMessage::Execute { number, command }
-                    }
-                    task => CoordinatorMessage::Task { number, task },
-                };
-                self.send(&node, &message);
-            }
-            Output::Unconfirmed { node, task } => {
-                for_first_release(&node, task).iter().for_each(|message| self.send(&node, message))
+                self.send(&node, &CoordinatorMessage::Task { number, task });
             }
             Output::Fence(fence) => {
                 tracing::error!(
@@ -41,11 +29,6 @@ impl Term<'_> {
             }
             Output::Warn(warning) => tracing::warn!("{warning}"),
         }
-    }
-
-    /// Whether a member is later than release 0.1.0.
-    pub(super) fn is_capable(&self, member: &str) -> bool {
-        self.controller.latest(member).is_some_and(|latest| latest.attributes.is_some())
     }
 
     /// Starts to fence a member. The membership protocol then notices that it is gone.
@@ -63,29 +46,5 @@ impl Term<'_> {
                 let _ = inbox.send(Event::FencingFailed(name));
             }
         });
-    }
-}
-
-/// That release has cleanups, and notifications after the start or stop of a peer.
-fn for_first_release(member: &str, task: Task) -> Vec<CoordinatorMessage> {
-    match task {
-        Task::ClearFailures { resource } | Task::DeleteHistory { resource } => {
-            vec![CoordinatorMessage::CleanUp(Some(resource))]
-        }
-        Task::Run { resource, meta, .. } => {
-            let variable = |name: &str| meta.get(&format!("notify_{name}")).map_or("", String::as_str);
-            let operation = variable("operation");
-            let is_known = variable("type") == "post" && ["start", "stop"].contains(&operation);
-            let peers = variable(&format!("{operation}_uname"))
-                .split_whitespace()
-                .filter(|node| is_known && *node != member);
-            let changed = |node: &str| CoordinatorMessage::PeerChanged {
-                resource: resource.clone(),
-                node: node.to_owned(),
-                is_up: operation == "start",
-            };
-            peers.map(changed).collect()
-        }
-        Task::Unfence { .. } => Vec::new(),
     }
 }

@@ -20,8 +20,6 @@ enum Refusal {
     Forming,
     #[error("`{0}` is not a cluster member")]
     NotMember(String),
-    #[error("`{0}` runs Lockstep 0.1.0, which cannot do this: upgrade it first")]
-    FirstRelease(String),
     #[error("there is no resource `{0}`")]
     UnknownResource(String),
     #[error("`{0}`: {why}", why = FencingError::NoDevice)]
@@ -110,9 +108,6 @@ impl Term<'_> {
     ) -> Result<Answer, Refusal> {
         self.require_member(&node)?;
         self.controller.latest(&node).ok_or(Refusal::Forming)?;
-        if !self.is_capable(&node) {
-            return Err(Refusal::FirstRelease(node));
-        }
         let number = self.controller.count_message(&node).ok_or(Refusal::Forming)?;
         self.send(&node, &message(number));
         Ok(Answer::AfterReport(node, number))
@@ -207,8 +202,7 @@ impl Term<'_> {
         let is_forming = self.cib.is_none()
             || !self.awaiting_cib.is_empty()
             || self.reports().count() < self.followers.len();
-        let attributes =
-            self.reports().filter_map(|(name, latest)| Some((name.clone(), latest.attributes.clone()?)));
+        let attributes = self.reports().map(|(name, latest)| (name.clone(), latest.attributes.clone()));
         let detached = self.pooled_states(false).into_iter().filter_map(|(name, state)| match state {
             AbsenceState::Detached(running) => Some((name, running)),
             _ => None,
@@ -242,7 +236,7 @@ impl Term<'_> {
             is_in_transition: is_forming || self.is_about_to_act() && self.controller.is_in_transition(),
             obstacles: self.cib.as_ref().map(|cib| self.obstacles(cib.configuration())).unwrap_or_default(),
             shutdown_locks: self.shutdown_locks.locks().clone(),
-            has_lock_manager: None,
+            has_lock_manager: false,
         }
     }
 

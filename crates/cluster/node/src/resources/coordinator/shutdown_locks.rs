@@ -15,15 +15,14 @@ impl Term<'_> {
         let current = self.followers.iter().filter(|(_, follower)| !follower.is_evicted);
         let members = current.filter_map(|(name, follower)| {
             let latest = self.controller.latest(name)?;
-            let is_shutting_down =
-                follower.shutdown.as_ref().map_or(latest.is_leaving, |own| own.is_shutting_down);
+            let is_shutting_down = follower.shutdown.is_shutting_down;
             Some((name.as_str(), LockedMember { report: &latest.report, is_shutting_down }))
         });
         self.shutdown_locks.update(configuration, &members.collect(), &absences, now().unix_s);
         self.controller.set_shutdown_locks(self.shutdown_locks.locks());
         let mut is_agreed = true;
         for follower in self.followers.values_mut() {
-            if follower.shutdown.as_ref().is_some_and(|own| own.locks != self.shutdown_locks) {
+            if follower.shutdown.locks != self.shutdown_locks {
                 is_agreed &= follower.is_evicted;
                 if follower.sent_locks.as_ref() != Some(&self.shutdown_locks) {
                     follower.sent_locks = Some(self.shutdown_locks.clone());

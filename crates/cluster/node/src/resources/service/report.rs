@@ -165,7 +165,7 @@ impl ResourceService {
         let members = self.node.membership().members;
         let mut state = self.state();
         state.polled.complete(status, |node| members.contains_key(node));
-        // A coordinator of release 0.1.0 does not pass attributes on.
+        // The coordinator may not have this node's latest attributes yet.
         status.attributes.insert(self.node.own_name().to_owned(), state.executor.attributes());
     }
 

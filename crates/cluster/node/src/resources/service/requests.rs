@@ -58,14 +58,9 @@ impl ResourceService {
     pub(super) fn forward(&self, request: Request, timeout: Duration) -> Reply {
         let mut state = self.state();
         let has_effect = request.way_to_check().is_some();
-        let is_new = matches!(request, Request::SetAttribute { .. } | Request::Fail { .. });
         let reply = match (&mut state.session, request) {
             (None, Request::Status) => return Reply::Status(Box::new(self.local_status(&state))),
             (None, _) => return Reply::Refused("the cluster is still forming: try again".to_owned()),
-            (Some(session), _) if is_new && !session.is_capable() => {
-                let why = "the cluster is still forming, or its coordinator (DC) runs Lockstep 0.1.0, which cannot do this";
-                return Reply::Refused(why.to_owned());
-            }
             (Some(session), request) => session.ask(request),
         };
         self.changed.notify_all();

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_cib::Element;
-use cluster_controller::{Origin, Task, Ticket};
+use cluster_controller::{Origin, Ticket};
 use cluster_manager_api::{Level, Reply, Request};
-use cluster_model::{Attributes, Call};
+use cluster_model::Call;
 use threads::MutexGuard;
 use threads::mpsc::{Receiver, Sender, channel};
 
@@ -17,7 +17,7 @@ use crate::channel::{Channel, ChannelSender};
 use crate::host::{Listener, Socket};
 use crate::resources::cib::Cib;
 use crate::resources::message::{
-    Absent, Command, CoordinatorMessage, MemberMessage, ShutdownReport, WireViewId, wire_view_id,
+    Absent, CoordinatorMessage, MemberMessage, ShutdownReport, WireViewId, wire_view_id,
 };
 use crate::resources::now;
 
@@ -31,8 +31,6 @@ pub(super) struct Session {
     number: u64,
     view: WireViewId,
     socket: Arc<dyn Socket>,
-    /// The coordinator is later than release 0.1.0.
-    is_capable: bool,
     /// The number of the coordinator's last numbered message.
     received: u64,
     /// The number of its last lockspace update.
@@ -51,10 +49,6 @@ enum Outgoing {
 }
 
 impl Session {
-    pub fn is_capable(&self) -> bool {
-        self.is_capable
-    }
-
     /// A queued report keeps its place, so that it precedes the requests that were made after a change.
     pub fn queue_report(&mut self) {
         if !self.outbox.iter().any(|outgoing| matches!(outgoing, Outgoing::Report)) {
@@ -150,7 +144,6 @@ impl ResourceService {
             number: state.sessions,
             view,
             socket,
-            is_capable: false,
             received: 0,
             lockspaces_received: 0,
             outbox: VecDeque::from([Outgoing::Message(cib), Outgoing::Report, Outgoing::Lockspaces]),
@@ -186,8 +179,8 @@ impl ResourceService {
                 Some(Outgoing::Message(message)) => message,
                 Some(Outgoing::Lockspaces) => {
                     let (incarnation, reports) = self.dlm.reports();
-                    // The coordinator starts no lockspace without this node's report. That holds back a node of
-                    // release 0.1.0, which does not look for the other protocol.
+                    // The coordinator starts no lockspace without this node's report, so no member can join one
+                    // by the other protocol.
                     if self.dlm.is_on_corosync() && !reports.is_empty() {
                         continue;
                     }
@@ -198,13 +191,13 @@ impl ResourceService {
                     report: state.executor.report(),
                     is_leaving: state.is_leaving,
                     is_evicted: state.is_evicted,
-                    absence_states: Some(self.node.membership().absence_states),
-                    attributes: Some(state.executor.attributes()),
-                    pending: Some(state.executor.pending(Origin::Session(number))),
-                    shutdown: Some(ShutdownReport {
+                    absence_states: self.node.membership().absence_states,
+                    attributes: state.executor.attributes(),
+                    pending: state.executor.pending(Origin::Session(number)),
+                    shutdown: ShutdownReport {
                         is_shutting_down: state.is_evacuating,
                         locks: state.shutdown_locks.clone(),
-                    }),
+                    },
                     sbd_slots: self.node.sbd_slots(),
                 },
             };
@@ -228,15 +221,9 @@ impl ResourceService {
         let origin: Origin = Origin::Session(number);
         match message {
             CoordinatorMessage::Hello(_) | CoordinatorMessage::Fencer(_) => return false,
-            CoordinatorMessage::Capable => session.is_capable = true,
+            CoordinatorMessage::Capable => {}
             CoordinatorMessage::StoreCib(cib) => return self.receive_cib(guard, number, cib),
             CoordinatorMessage::Task { number, task } => {
-                state.executor.submit(Ticket { origin, number }, task, now());
-                session.acknowledge(number, Ok(()));
-            }
-            CoordinatorMessage::Execute { number, command: Command { resource, operation, .. } } => {
-                let task: Task =
-                    Task::Run { resource, action: operation.name().to_owned(), meta: Attributes::new() };
                 state.executor.submit(Ticket { origin, number }, task, now());
                 session.acknowledge(number, Ok(()));
             }
