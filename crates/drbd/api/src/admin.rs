@@ -470,8 +470,7 @@ pub struct NetOptions {
     pub csums_after_crash_only: bool,
     /// The digest for online verify. Empty disables online verify.
     pub verify_alg: String,
-    /// Both sockets use TLS with the node's certificate. It is sent only if set, because release 0.1.0 refuses the field.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// Both sockets use TLS with the node's certificate.
     pub tls: bool,
 }
 

@@ -76,7 +76,10 @@ pub fn daemon(args: Vec<OsString>) -> ExitCode {
     match cli::parse(args, 2) {
         CommandLine::Daemon => run_supervisor(),
         CommandLine::Worker => run_worker(),
-        CommandLine::Upgrade => send_command(&Command::Upgrade),
+        CommandLine::Upgrade => match supervisor::require_supported_release() {
+            Ok(()) => send_command(&Command::Upgrade),
+            Err(obsolete) => exit_status(Err(io::Error::other(obsolete))),
+        },
         CommandLine::Stop => send_command(&Command::Shutdown),
         CommandLine::AdmitLogins => exit_status(crate::boot::admit_logins()),
         CommandLine::DropCache => exit_status(block::drop_cache(io::stdin())),
@@ -130,9 +133,11 @@ fn run_supervisor() -> ExitCode {
         eprintln!("lockstep drbd: cannot store usermode_helper in {}: {error}", run_directory().display());
         return ExitCode::FAILURE;
     }
-    let ended = supervise(&program, &["drbd".into(), "worker".into()], &|_| {
-        StuckPolicy::RestartAfter(STUCK_WORKER_TIMEOUT)
-    });
+    let ended = supervise(
+        &program,
+        &["drbd".into(), "worker".into()],
+        StuckPolicy::RestartAfter(STUCK_WORKER_TIMEOUT),
+    );
     // The worker may have failed because another daemon was faster. The devices are then that one's.
     if let Err(ControlError::NotRunning { .. }) =
         control::Client::connect(&socket_path(), Duration::from_secs(5))

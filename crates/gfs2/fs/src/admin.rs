@@ -87,8 +87,6 @@ pub enum Request {
     },
     /// Replaces the mount daemon with a new process started from the installed executable.
     Upgrade,
-    /// Does nothing. A daemon that knows this request keeps its FUSE requests through an upgrade on any kernel.
-    CheckUpgrade,
 }
 
 /// The mount daemon's response to a [`Request`].
@@ -146,7 +144,6 @@ impl FileSystem {
                 | Request::Freeze
                 | Request::Thaw
                 | Request::Upgrade
-                | Request::CheckUpgrade
                 | Request::Grow { is_dry_run: true, .. }
         );
         if is_change && self.is_frozen() {
@@ -207,7 +204,6 @@ impl FileSystem {
             }
             // Commit now, so that the next process has few redo records to apply.
             Request::Upgrade => self.journal().sync()?,
-            Request::CheckUpgrade => {}
         }
         Ok(Reply::Done)
     }

@@ -57,6 +57,8 @@ pub enum JoinError {
     Refused(String),
     #[error("the cluster's lock manager closed the connection")]
     Disconnected,
+    #[error("the cluster's lock manager runs Lockstep 0.1.0; upgrade it to 0.3.0 first")]
+    ObsoleteRelease,
     #[error("the file system has withdrawn, and has given its journal to the other nodes")]
     Withdrawn,
     #[error("cannot start a thread: {0}")]
@@ -73,7 +75,6 @@ pub struct LockDlm {
     /// This node's slot in the lockspace, starting at 1.
     slot: u16,
     has_kernel_peers: bool,
-    can_resume: bool,
     state: Mutex<State>,
     /// These are used with `state`, and are all signalled when the connection ends.
     completed: Condvar,
@@ -108,7 +109,6 @@ struct State {
 struct Membership {
     slot: u16,
     has_kernel_peers: bool,
-    can_resume: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -158,8 +158,9 @@ impl LockDlm {
         let mut state = State::default();
         let membership = loop {
             match connection.receive().ok_or(JoinError::Disconnected)? {
-                ClientEvent::Joined { slot, has_kernel_peers, can_resume } => {
-                    break Membership { slot, has_kernel_peers, can_resume };
+                ClientEvent::Joined { can_resume: false, .. } => return Err(JoinError::ObsoleteRelease),
+                ClientEvent::Joined { slot, has_kernel_peers, .. } => {
+                    break Membership { slot, has_kernel_peers };
                 }
                 ClientEvent::WriteLease(until_ns) => state.lease_expiry_ns = until_ns,
                 ClientEvent::Refused(why) => return Err(JoinError::Refused(why)),
@@ -181,12 +182,11 @@ impl LockDlm {
         state: State,
         received: Vec<ClientEvent>,
     ) -> Result<Arc<Self>, JoinError> {
-        let Membership { slot, has_kernel_peers, can_resume } = membership;
+        let Membership { slot, has_kernel_peers } = membership;
         let dlm = Arc::new(Self {
             connection,
             slot,
             has_kernel_peers,
-            can_resume,
             state: Mutex::new(state),
             completed: Condvar::new(),
             bast_queued: Condvar::new(),
@@ -203,7 +203,7 @@ impl LockDlm {
         u32::from(self.slot).saturating_sub(1)
     }
 
-    /// Whether nodes with the kernel's GFS2 may share the file system. If not, nodes of the first release may.
+    /// Whether nodes with the kernel's GFS2 may share the file system.
     pub(crate) fn has_kernel_peers(&self) -> bool {
         self.has_kernel_peers
     }

@@ -28,11 +28,9 @@ fn required_role(command: &ControlRequest) -> Role {
         ControlRequest::FileSystem(request) => match request {
             Request::Quotas => Role::View,
             Request::Limit(..) | Request::Warn(..) | Request::Freeze | Request::Thaw => Role::Operate,
-            Request::Used(..)
-            | Request::Grow { .. }
-            | Request::AddJournal { .. }
-            | Request::Upgrade
-            | Request::CheckUpgrade => Role::Admin,
+            Request::Used(..) | Request::Grow { .. } | Request::AddJournal { .. } | Request::Upgrade => {
+                Role::Admin
+            }
         },
     }
 }

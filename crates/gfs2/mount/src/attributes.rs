@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fuse::abi::{
-    Attr, EntryOut, FATTR_ATIME, FATTR_ATIME_NOW, FATTR_CTIME, FATTR_FH, FATTR_GID, FATTR_MODE, FATTR_MTIME,
+    Attr, EntryOut, FATTR_ATIME, FATTR_ATIME_NOW, FATTR_FH, FATTR_GID, FATTR_MODE, FATTR_MTIME,
     FATTR_MTIME_NOW, FATTR_SIZE, FATTR_UID, FsXattr, ROOT_ID, SetattrIn,
 };
 use gfs2_fs::{AttributeChanges, Attributes, DeviceNumber, FileType, Flags, Timestamp};
@@ -68,12 +68,8 @@ pub fn changes(setattr: &SetattrIn, now: Timestamp) -> AttributeChanges {
     let ignored_flags = if is(FATTR_FH) && !is(FATTR_SIZE) {
         // The kernel is flushing the times of cached writes. The file may have become immutable since.
         Flags::IMMUTABLE | Flags::APPEND_ONLY
-    } else if is(FATTR_ATIME_NOW)
-        && is(FATTR_MTIME_NOW | FATTR_CTIME)
-        && !is(FATTR_MODE | FATTR_UID | FATTR_GID)
-    {
-        // Setting both times to now (`touch`) is allowed on an append-only file. With the writeback cache, the kernel
-        // sends its own clock for mtime and ctime.
+    } else if is(FATTR_ATIME_NOW) && is(FATTR_MTIME_NOW) && !is(FATTR_MODE | FATTR_UID | FATTR_GID) {
+        // Setting both times to now (`touch`) is allowed on an append-only file.
         Flags::APPEND_ONLY
     } else {
         Flags::default()
@@ -85,7 +81,6 @@ pub fn changes(setattr: &SetattrIn, now: Timestamp) -> AttributeChanges {
         atime: time(FATTR_ATIME, FATTR_ATIME_NOW, setattr.atime, setattr.atimensec),
         mtime: time(FATTR_MTIME, FATTR_MTIME_NOW, setattr.mtime, setattr.mtimensec),
         ignored_flags,
-        ctime: is(FATTR_CTIME).then_some(Timestamp { s: setattr.ctime as i64, ns: setattr.ctimensec }),
     }
 }
 

@@ -15,7 +15,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use fuse::abi::{AttrOut, EntryOut, FITRIM, IoctlIn, ROOT_ID, StatfsOut};
@@ -36,7 +35,6 @@ use crate::direct_writes::DirectWrites;
 use crate::failed_writes::FailedWrites;
 use crate::handover_table::HandoverTable;
 use crate::kernel_cache::may_cache_dentries;
-use crate::low_space::LowSpace;
 use crate::mappings::Mappings;
 use crate::options::MountRequest;
 use crate::selinux::{Policy, SELINUXFS};
@@ -54,8 +52,6 @@ pub struct Mounted {
     /// The requests that a previous worker executed, which must not be executed again if the kernel resends them.
     pub completed: FxHashSet<u64>,
     pub shared: Option<SharedState>,
-    /// Another worker can take over if this one exits.
-    pub is_restartable: bool,
 }
 
 /// The parts that only a shared mount has.
@@ -71,8 +67,6 @@ pub struct SharedState {
 /// that is resent after a worker restart is not executed twice.
 pub struct Handler {
     pub fs: Arc<FileSystem>,
-    /// Present if the mount has the kernel's writeback cache, which only earlier releases negotiated.
-    pub low_space: Option<LowSpace>,
     mappings: Arc<Mappings>,
     append_order: AppendOrder,
     direct_writes: Arc<DirectWrites>,
@@ -94,7 +88,6 @@ pub struct Handler {
     /// have answered. If the kernel resends one, it must not be executed again.
     completed: FxHashSet<u64>,
     shared: Option<SharedState>,
-    pub is_restartable: bool,
     resends: Resends,
     /// Other nodes may have the file system mounted.
     is_shared: bool,
@@ -116,12 +109,11 @@ fn now() -> Timestamp {
 impl Handler {
     pub fn new(
         mounted: Mounted,
-        low_space: Option<LowSpace>,
         is_resumed: bool,
         notifier: Notifier<Arc<Device>>,
         request: &MountRequest,
     ) -> Result<Self, Error> {
-        let Mounted { fs, completed, shared, is_restartable } = mounted;
+        let Mounted { fs, completed, shared } = mounted;
         let (root, statistics) = (fs.root()?, fs.statfs()?);
         let flags = AtomicU32::new(request.flags.bits());
         let is_shared = shared.is_some();
@@ -131,9 +123,7 @@ impl Handler {
             .map_or_else(uptime_ns, |shared| shared.handover.first_id().max(UNIQUE_HANDLE_MIN));
         Ok(Self {
             fs,
-            // With the writeback cache, the kernel keeps the times itself, and gets no answer about holes.
-            mappings: Arc::new(Mappings::new(is_resumed && low_space.is_none())),
-            low_space,
+            mappings: Arc::new(Mappings::new(is_resumed)),
             append_order: AppendOrder::default(),
             direct_writes: Arc::default(),
             uncached_files: UncachedFiles::default(),
@@ -150,7 +140,6 @@ impl Handler {
             completed,
             next_file_handle: AtomicU64::new(first_handle),
             shared,
-            is_restartable,
             resends: Resends::default(),
             is_shared,
             caches_dentries,
@@ -211,7 +200,7 @@ impl Handler {
         if files.is_reply_cacheable() { CACHE_TIMEOUT } else { Duration::ZERO }
     }
 
-    /// Executes a request and sends its reply, or hands it to another thread if it must wait for writeback.
+    /// Executes a request and sends its reply.
     pub fn serve(&self, call: Call) {
         let request = call.request();
         self.traffic.count(&request.operation);
@@ -224,11 +213,6 @@ impl Handler {
         let _resend = is_ordered.then(|| self.resends.begin(self.delivery(&request)));
         if let Operation::Read(&read) = request.operation {
             return self.read(call, read);
-        }
-        if let (Operation::Getattr(args), Some(low_space)) = (request.operation, &self.low_space)
-            && low_space.must_defer(&self.fs, args)
-        {
-            return low_space.defer(call);
         }
         self.write_back_for(&request);
         if let Operation::Write(..) = request.operation {
@@ -256,20 +240,6 @@ impl Handler {
             Ok(answer)
         }));
         files.finish();
-    }
-
-    /// Answers the GETATTR requests deferred by `LowSpace`, each after writing back the file's dirty pages.
-    /// Returns when the channel closes.
-    pub fn answer_deferred_getattrs(&self, low_space: &LowSpace, calls: &Receiver<Call>) {
-        for call in calls {
-            let node = call.request().node;
-            let ino = self.ino(node);
-            let answer = low_space.write_back(node, ino).and_then(|()| {
-                let inode = self.fs.request().attributes(ino).map_err(errno_of)?;
-                Ok(Answer::Attr(AttrOut::new(attr(&inode, self.block_bytes), Duration::ZERO)))
-            });
-            call.answer(answer);
-        }
     }
 
     fn delivery(&self, request: &Request<'_>) -> Delivery {

@@ -19,7 +19,6 @@ mod failed_writes;
 mod handler;
 mod handover_table;
 mod kernel_cache;
-mod low_space;
 mod mappings;
 mod namespace;
 mod options;

@@ -53,7 +53,7 @@ pub struct MountRequest {
     /// flock(2) and POSIX locks apply only on this node (`localflocks`).
     pub has_local_locks: bool,
     /// Whether other file systems may be mounted on this one (`submounts`, `nosubmounts`). The helper always tells the
-    /// daemon. A worker without either option continues a mount of an earlier release, whose kernel caches dentries.
+    /// daemon.
     pub has_submounts: Option<bool>,
     /// `lockproto=lock_dlm` was given, which overrides the superblock.
     pub is_shared: bool,

@@ -91,9 +91,6 @@ impl Controller<'_> {
     /// Executes a control request. Failures are returned as `Reply::Refused`.
     pub fn execute(&self, handler: &Handler, command: ControlRequest) -> Reply {
         match command {
-            ControlRequest::FileSystem(admin::Request::Upgrade) if !handler.is_restartable => Reply::Refused(
-                "this node's lock manager is too old to hand its locks to a new daemon; unmount the file system and mount it again".to_owned(),
-            ),
             ControlRequest::FileSystem(request) => handler.fs.administer(request),
             ControlRequest::SecondMount { second_mount } => match self.request.lock() {
                 first if first.satisfies(&second_mount) => Reply::Done,
@@ -119,9 +116,6 @@ impl Controller<'_> {
         handler.fs.quiescer().set_read_only(is_read_only)?;
         handler.fs.quotas().set_mode(wanted.options.quota)?;
         handler.fs.journal().set_discards(wanted.options.discard);
-        if let Some(low_space) = &handler.low_space {
-            low_space.set_enforces_quotas(wanted.options.quota.is_enforced());
-        }
         handler.set_flags(wanted.flags);
         let mut supervisor = self.supervisor.lock();
         let stored = supervisor.as_mut().map(|supervisor| {

@@ -15,14 +15,15 @@ use supervisor::mount::{
 use supervisor::supervise;
 
 use crate::busy_device::{self, MountedError};
-use crate::low_space::dirty_share;
 use crate::options::MountRequest;
 use crate::remount::remount;
 use crate::{namespace, second_mount, worker};
 
-/// The marker that a GFS2 mount's daemon stores with its supervising process to say that the mount cannot
-/// survive a restart of the daemon.
-pub const NOT_RESTARTABLE: &str = "alone";
+/// The kernel lets dirty pages use about one fifth of the memory.
+const DIRTY_MEMORY_DIVISOR: u64 = 5;
+
+/// The dirty page allowance to request for a mount if the default of one percent would be smaller.
+const DIRTY_BYTES_MIN: u64 = 16 << 20;
 
 /// The environment variable with the NBD socket of the DRBD daemon, if the device is a DRBD device. It is
 /// resolved once, so that all workers of a mount use the same path to the data.
@@ -113,10 +114,17 @@ fn tune_bdi(device: &Path) {
     let cache = PathBuf::from(format!("/sys/class/bdi/{}:{}-fuseblk", major(number), minor(number)));
     // Without `min_ratio`, an idle mount gets no dirty pages while other devices are busy, which stalls its
     // writers.
-    for (name, value) in [("read_ahead_kb", READ_AHEAD_KIB), ("max_ratio", dirty_share().0), ("min_ratio", 1)]
+    for (name, value) in [("read_ahead_kb", READ_AHEAD_KIB), ("max_ratio", dirty_percent()), ("min_ratio", 1)]
     {
         let _ = std::fs::write(cache.join(name), value.to_string());
     }
+}
+
+/// This mount's share of the kernel's dirty page limit. The default for FUSE is one percent.
+fn dirty_percent() -> u64 {
+    let memory = rustix::system::sysinfo();
+    let all_bytes = (memory.totalram * u64::from(memory.mem_unit) / DIRTY_MEMORY_DIVISOR).max(1);
+    (DIRTY_BYTES_MIN * 100 / all_bytes).clamp(1, 50)
 }
 
 /// The log configuration for the two daemon processes of a GFS2 mount of `device`: the worker that serves it
@@ -146,15 +154,7 @@ fn run_supervisor(args: &[OsString]) -> ExitCode {
     report_memory_protection(protected);
     let words: Vec<OsString> =
         ["mount.gfs2", WORKER].map(OsString::from).into_iter().chain(args.iter().cloned()).collect();
-    // A worker that cannot be restarted takes its mount with it, so abort the connection to unblock it.
-    let stuck = |stored: &[&str]| {
-        if stored.contains(&NOT_RESTARTABLE)
-            && let Ok(found) = rustix::fs::stat(&device)
-        {
-            let _ = fuse::abort((major(found.st_rdev), minor(found.st_rdev)));
-        }
-        // Such a thread waits for a request that only the next worker can answer.
-        supervisor::StuckPolicy::WaitExceptFor(gfs2_fs::PAGES_THREAD)
-    };
-    exit_code(supervise(&program, &words, &stuck))
+    // Such a thread waits for a request that only the next worker can answer.
+    let stuck = supervisor::StuckPolicy::WaitExceptFor(gfs2_fs::PAGES_THREAD);
+    exit_code(supervise(&program, &words, stuck))
 }

@@ -10,10 +10,9 @@ mod start;
 
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::channel;
 
-use fuse::abi::InitFlags;
-use fuse::{Call, Pruning, Server};
+use fuse::{Pruning, Server};
 use observe::Registration;
 use parking_lot::Mutex;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -28,7 +27,6 @@ use self::inherited::{CONTROL_SOCKET, Inherited, SESSION, StartMode};
 use self::start::{PendingResends, Started};
 use crate::admin::ControlSocket;
 use crate::handler::Handler;
-use crate::low_space::LowSpace;
 use crate::options::MountRequest;
 use crate::remount::Controller;
 use crate::sync_window;
@@ -41,7 +39,6 @@ struct EventSources {
     server: Server,
     admin: Option<ControlSocket>,
     signals: Signals,
-    deferred_getattrs: Option<Receiver<Call>>,
     resends: Option<PendingResends>,
     registration: Registration,
 }
@@ -82,8 +79,7 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
         }
     };
     if let Some(supervisor) = supervisor.as_mut() {
-        // If the supervisor held the descriptors, the mount would hang instead of ending with this process.
-        let fds: Vec<_> = server.descriptors().filter(|_| mounted.is_restartable).collect();
+        let fds: Vec<_> = server.descriptors().collect();
         supervisor.store(SESSION, &session_data(&server), &fds).map_err(supervisor_failed)?;
     }
     let admin = ControlSocket::open(&request.device, control_socket);
@@ -99,19 +95,11 @@ fn serve(request: &MountRequest, caller: &str) -> Result<(), WorkerError> {
             .names
             .limit(Pruning::start(inodes_max, notifier.clone()).map_err(system("cannot start a thread"))?);
     }
-    let has_writeback_cache = server.negotiated().flags.contains(InitFlags::WRITEBACK_CACHE);
-    let (low_space, deferred_getattrs) = has_writeback_cache.then(|| LowSpace::new(notifier.clone())).unzip();
-    if let Some(low_space) = &low_space {
-        tracing::warn!(
-            "an earlier release made this mount, which keeps the kernel's writeback cache; unmount it and mount it again"
-        );
-        low_space.set_enforces_quotas(request.options.quota.is_enforced());
-    }
     let signals = Signals::new([SIGTERM, SIGINT]).map_err(system("cannot install signal handlers"))?;
-    let handler = Arc::new(Handler::new(mounted, low_space, is_resumed, notifier, &request)?);
+    let handler = Arc::new(Handler::new(mounted, is_resumed, notifier, &request)?);
     let registration = crate::report::serve(&handler, &request, locking.shared_table().map(str::to_owned));
     notify_helper(READY);
-    let sources = EventSources { server, admin, signals, deferred_getattrs, resends, registration };
+    let sources = EventSources { server, admin, signals, resends, registration };
     run_threads(&handler, sources, request, supervisor)
 }
 
@@ -122,7 +110,7 @@ fn run_threads(
     request: MountRequest,
     supervisor: Option<Supervisor>,
 ) -> Result<(), WorkerError> {
-    let EventSources { server, admin, signals, deferred_getattrs, resends, registration } = sources;
+    let EventSources { server, admin, signals, resends, registration } = sources;
     let (notifier, no_signals) = (server.notifier(), signals.handle());
     let device = request.device.clone();
     let request = Mutex::new(request);
@@ -134,9 +122,6 @@ fn run_threads(
             let is_known = |ino| notifier.is_known(handler.node_id(ino)).unwrap_or(true);
             handler.fs.deleter().run(is_known);
         });
-        if let Some((low_space, calls)) = handler.low_space.as_ref().zip(deferred_getattrs) {
-            scope.spawn(move || handler.answer_deferred_getattrs(low_space, &calls));
-        }
         if let Some(PendingResends { session, inherited }) = resends {
             scope.spawn(move || handler.finish_resends(&session, inherited));
         }
@@ -159,7 +144,6 @@ fn run_threads(
         if let Some(admin) = &admin {
             admin.stopper().stop();
         }
-        handler.low_space.iter().for_each(LowSpace::shut_down);
         handler.fs.unlinked().stop_delete_worker();
         // Closing also ends the background threads, so do it even if serving failed.
         let closed = handler.fs.close();

@@ -86,6 +86,10 @@ fn execute(command: &Command) -> Result<String, CommandError> {
             mounted::call(place, &Request::Freeze).map(|_| String::new())
         }
         Command::Thaw(MountArgument { place }) => mounted::call(place, &Request::Thaw).map(|_| String::new()),
-        Command::Upgrade(MountArgument { place }) => crate::upgrade::execute(place).map(|()| String::new()),
+        Command::Upgrade(MountArgument { place }) => {
+            supervisor::require_supported_release()
+                .map_err(|obsolete| CommandError::Refused(place.into(), obsolete.to_string()))?;
+            mounted::call(place, &Request::Upgrade).map(|_| String::new())
+        }
     }
 }

@@ -23,7 +23,6 @@ mod quota;
 mod show;
 mod stripe;
 mod tune;
-mod upgrade;
 
 pub use command::{command_line as gfs2_command_line, gfs2};
 pub use fsck::{command_line as fsck_gfs2_command_line, fsck_gfs2};

@@ -68,7 +68,7 @@ pub fn call(place: &Path, request: &Request) -> Result<Reply, CommandError> {
 /// How to find out whether a request has taken effect, if it has any.
 fn way_to_check(request: &Request) -> Option<&'static str> {
     match request {
-        Request::Quotas | Request::CheckUpgrade | Request::Grow { is_dry_run: true, .. } => None,
+        Request::Quotas | Request::Grow { is_dry_run: true, .. } => None,
         Request::Limit(..) | Request::Warn(..) | Request::Used(..) => {
             Some("check with `lockstep gfs2 quota list`")
         }

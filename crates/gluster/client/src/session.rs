@@ -100,7 +100,6 @@ pub enum LeaseCoverage {
 /// running during suspend.
 #[derive(Debug, Default)]
 pub struct Session {
-    revision: i64,
     cache: Cache,
     locks: Locks,
     sweep: Sweep,
@@ -118,16 +117,6 @@ impl Session {
 
     /// How long a request that was answered locally may wait for another call.
     pub const LINGER: Duration = Duration::from_millis(20);
-
-    /// Starts a session with a brick that speaks this [`gluster_format::lease::REVISION`].
-    pub fn new(revision: i64) -> Self {
-        Self { revision, ..Self::default() }
-    }
-
-    /// Whether the brick understands [`FLUSH_ON_REUSE_KEY`].
-    pub(crate) const fn flushes_on_reuse(&self) -> bool {
-        self.revision >= 2
-    }
 
     pub fn set_cache_limit(&mut self, bytes: usize) {
         self.cache.bytes_max = bytes;
@@ -279,11 +268,11 @@ impl Session {
         self.cache.forget_facts(directory);
     }
 
-    /// Makes the next call tell the brick that this client is removing a tree. Returns false if the brick is too old.
+    /// Makes the next call tell the brick that this client is removing a tree. Returns whether the request was deferred.
     pub(crate) fn announce_tree_removal(&mut self, gfid: Gfid) -> bool {
         let xdata = Dict::from_iter([(TREE_REMOVAL_KEY.as_bytes(), Value::Int(1))]);
         let request = Request::Lease(Lease { gfid, xdata, ..Lease::default() });
-        self.revision >= 3 && self.defer(&Caller::default(), &request, None).is_some()
+        self.defer(&Caller::default(), &request, None).is_some()
     }
 
     /// Handles a brick's recall, and returns the leases to give back. Call [`Session::return_lease`] for each as

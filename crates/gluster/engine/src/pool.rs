@@ -19,7 +19,7 @@ use gluster_api::geo::Session;
 use gluster_api::snapshot::{Schedule, Snapshot};
 use gluster_api::{Refusal, Volume};
 use gluster_conf::findings::{self, Finding};
-use gluster_conf::options::{self, OP_VERSION_10, Release};
+use gluster_conf::options::{OP_VERSION_10, Release};
 use gluster_conf::store::FileKind;
 use serde::{Deserialize, Serialize};
 use support::Unsupported;
@@ -58,9 +58,6 @@ pub struct Pool {
     /// value, or GlusterFS would reject them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub op_version: Option<u32>,
-    /// The log has a change that Lockstep 0.2 cannot read.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub excludes_second_release: bool,
     /// The protocol that all servers have confirmed, and that one must understand to join. See [`Pool::protocol`].
     #[serde(default, skip_serializing_if = "is_zero")]
     pub required_protocol: u32,
@@ -140,23 +137,6 @@ impl Pool {
     /// The GlusterFS release whose files and output the pool imitates.
     pub fn release(&self) -> Release {
         Release::of(self.op_version())
-    }
-
-    /// Whether Lockstep's first release would misread the pool: it lacks dispersal, quota, thin arbiters and GlusterFS 11,
-    /// and ignores file-level WORM and mandatory locking.
-    pub fn excludes_first_release(&self) -> bool {
-        self.release() == Release::V11
-            || self.excludes_second_release
-            || self.volumes.iter().any(|volume| {
-                volume.is_dispersed()
-                    || volume.quota.is_some()
-                    || volume.thin_arbiter.is_some()
-                    || options::is_on(&volume.options, "features.worm-file-level")
-                    || matches!(
-                        options::value(&volume.options, "locks.mandatory-locking"),
-                        Some("forced" | "optimal")
-                    )
-            })
     }
 
     /// How many servers must be up for server quorum (`cluster.server-quorum-ratio`).

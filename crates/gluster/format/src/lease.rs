@@ -16,13 +16,13 @@ use crate::{Gfid, Malformed};
 /// The key in SETVOLUME and its reply that negotiates leases.
 pub const FEATURE_KEY: &str = "lockstep.leases.v1";
 
-/// The value of [`FEATURE_KEY`] in a brick's reply. Release 0.1.0 sends 1, and its clients ignore the value.
+/// The value of [`FEATURE_KEY`] in a brick's reply. Lower ones are those of releases up to 0.2.0.
 pub const REVISION: i64 = 3;
 
-/// The xdata key of an RMDIR that the brick must make durable before the name is used again. Since revision 2.
+/// The xdata key of an RMDIR that the brick must make durable before the name is used again.
 pub const FLUSH_ON_REUSE_KEY: &str = "lockstep.flush-on-reuse";
 
-/// The xdata key of a deferred LEASE that announces the removal of a directory with everything below it. Since revision 3.
+/// The xdata key of a deferred LEASE that announces the removal of a directory with everything below it.
 pub const TREE_REMOVAL_KEY: &str = "lockstep.tree-removal";
 
 /// Program (from RFC 5531's range for local use), version and procedure of a [`Compound`].

@@ -149,7 +149,7 @@ pub static TABLE: Table<Setting> = Table::new(&[
          than the processors, at most 4)",
         |value| own(Setting::CopyThreads(value.parse().map_err(|_| "a number from 0 to 255")?)),
     ),
-    // Release 0.1.0 accepted any value.
+    // An fstab that a release has accepted must still mount, so any value is accepted.
     Row::implemented(
         "use-readdirp=yes|no",
         "Give the kernel attributes with a listing (default yes)",

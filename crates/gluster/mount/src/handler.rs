@@ -53,7 +53,7 @@ use crate::groups::GroupCache;
 use crate::handover::HandoverStore;
 use crate::kernel_cache::{KernelCache, PendingReply};
 use crate::meta;
-use crate::nodes::{HandleTable, Nodes, Numbering};
+use crate::nodes::{HandleTable, Nodes};
 use crate::options::MountRequest;
 use crate::snapshot_view::Clients;
 use closing::Closing;
@@ -175,11 +175,15 @@ impl Handler {
         store: &mut HandoverStore,
     ) -> std::io::Result<Self> {
         let options = request.options;
-        let is_exportable = server.negotiated().flags.contains(InitFlags::EXPORT_SUPPORT);
+        if !server.negotiated().flags.contains(InitFlags::EXPORT_SUPPORT) {
+            // Its node IDs were derived from the gfids in another way.
+            return Err(std::io::Error::other(
+                "a mount that Lockstep 0.2.0 or earlier has made cannot be resumed; unmount it and mount it again",
+            ));
+        }
         let nodes = Arc::new(Nodes::new(
             store.table("nodes")?,
             Pruning::start(options.inodes_max, server.notifier())?,
-            if is_exportable { Numbering::Exportable } else { Numbering::ByInodeNumber },
         ));
         let kernel = Arc::new(KernelCache::new(server, Arc::clone(&nodes)));
         connections.set_kernel_cache(&kernel);

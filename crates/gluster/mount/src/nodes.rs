@@ -23,15 +23,6 @@ pub fn short_ids(node: u64) -> impl Iterator<Item = u64> {
     std::iter::once(node).chain(Some(!node).filter(|other| meta::NODES.contains(other)))
 }
 
-/// How node IDs and generations are derived from gfids. It cannot change while a volume is mounted.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Numbering {
-    /// A file handle has both, and from the ID any mount can find the inode.
-    Exportable,
-    /// That of a mount which release 0.2.0 or an earlier one has made.
-    ByInodeNumber,
-}
-
 /// A table of inodes or open files, indexed by FUSE node ID or file handle. Each also has a shared-memory
 /// record that starts with that number and survives a daemon restart. After a restart an object is `None`
 /// until it is restored.
@@ -74,7 +65,6 @@ impl<T, const WORDS: usize> Mirrored<T, WORDS> {
 pub struct Nodes {
     all: Mutex<Mirrored<Inode, 4>>,
     pruning: Mutex<Pruning>,
-    numbering: Numbering,
 }
 
 const LOOKUPS: usize = 3;
@@ -86,14 +76,11 @@ impl Mirrored<Inode, 4> {
     }
 
     /// The node ID that a gfid has, or would get. The first inode registered becomes the mount's root.
-    fn id(&self, gfid: &Gfid, numbering: Numbering) -> u64 {
+    fn id(&self, gfid: &Gfid) -> u64 {
         if self.gfid(ROOT_ID).is_none_or(|root| root == *gfid) {
             return ROOT_ID;
         }
-        let mut node = match numbering {
-            Numbering::Exportable => brick::short_id(gfid),
-            Numbering::ByInodeNumber => inode_number(gfid),
-        };
+        let mut node = brick::short_id(gfid);
         if meta::NODES.contains(&node) {
             node = !node;
         }
@@ -106,15 +93,14 @@ impl Mirrored<Inode, 4> {
 }
 
 impl Nodes {
-    pub fn new(records: Table<4>, pruning: Pruning, numbering: Numbering) -> Self {
-        Self { all: Mirrored::new(records).into(), pruning: pruning.into(), numbering }
+    pub fn new(records: Table<4>, pruning: Pruning) -> Self {
+        Self { all: Mirrored::new(records).into(), pruning: pruning.into() }
     }
 
     /// What tells an inode from another that had its node ID. The kernel gives the root 0.
     pub fn generation(&self, node: u64, gfid: &Gfid) -> u64 {
         let [_, _, a, b, c, d, ..] = *gfid;
-        let is_used = self.numbering == Numbering::Exportable && node != ROOT_ID;
-        if is_used { u32::from_be_bytes([a, b, c, d]).into() } else { 0 }
+        if node == ROOT_ID { 0 } else { u32::from_be_bytes([a, b, c, d]).into() }
     }
 
     /// Registers the mount's root, which is looked up at its first use.
@@ -131,8 +117,7 @@ impl Nodes {
     /// Registers an inode and increments its lookup count. Returns its node ID.
     pub fn register(&self, inode: Arc<Inode>) -> u64 {
         let mut all = self.all.lock();
-        let (node, (high, low)) =
-            (all.id(&inode.gfid, self.numbering), Uuid::from_bytes(inode.gfid).as_u64_pair());
+        let (node, (high, low)) = (all.id(&inode.gfid), Uuid::from_bytes(inode.gfid).as_u64_pair());
         let slot = all.put([node, high, low, 0], inode);
         let lookups = all.records.get(slot)[LOOKUPS];
         all.records.set(slot, LOOKUPS, lookups + 1);
@@ -165,7 +150,7 @@ impl Nodes {
     /// The node id of a gfid, if the kernel knows it.
     pub fn find(&self, gfid: &Gfid) -> Option<u64> {
         let all = self.all.lock();
-        Some(all.id(gfid, self.numbering)).filter(|node| all.objects.contains_key(node))
+        Some(all.id(gfid)).filter(|node| all.objects.contains_key(node))
     }
 
     /// The IDs of all nodes that the kernel knows.

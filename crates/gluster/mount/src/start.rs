@@ -117,9 +117,12 @@ pub fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> 
     let mut arguments = vec![PROGRAM.into(), WORKER.into(), base.into()];
     arguments.extend(bricks.iter().flat_map(|bricks| [INSTEAD.into(), bricks.client_volfile().into()]));
     arguments.extend(words.iter().map(OsString::from));
-    Ok(exit_code(supervise_forwarding(&program, &arguments, &[Signal::USR1], &|_| {
-        supervisor::StuckPolicy::Restart
-    })))
+    Ok(exit_code(supervise_forwarding(
+        &program,
+        &arguments,
+        &[Signal::USR1],
+        supervisor::StuckPolicy::Restart,
+    )))
 }
 
 /// Why `--upgrade` cannot replace a mount's daemon. The caller adds the mount point to the message.
@@ -135,6 +138,8 @@ pub enum UpgradeError {
         "a mount that release 0.3.0 made with io_uring cannot be upgraded; unmount it and mount it again"
     )]
     NotRestartable,
+    #[error(transparent)]
+    Obsolete(#[from] supervisor::ObsoleteRelease),
     #[error("{0}")]
     Refused(Errno),
 }
@@ -149,6 +154,10 @@ pub fn upgrade(directory: &Path) -> Result<(), UpgradeError> {
     if !is_mounted(directory) {
         return Err(UpgradeError::NotMounted);
     }
+    supervisor::require_supported_release()?;
+    // A daemon of release 0.3.0 answers this only when the bricks have all changes of names that it has deferred. The
+    // request below would give them just five seconds. The answer itself does not matter.
+    let _ = rustix::fs::fstatfs(&root);
     // SAFETY: the request has no argument.
     unsafe { ioctl(&root, NoArg::<UPGRADE>::new()) }.map_err(|errno| match errno {
         Errno::NOTTY | Errno::NOSYS => UpgradeError::ForeignMount,

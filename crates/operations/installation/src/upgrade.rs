@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use anyhow::{Context, bail, ensure};
 use clap::{CommandFactory, Parser};
 use serde::Serialize;
+use supervisor::ObsoleteRelease;
 
 use crate::daemons::{self, Daemon, Kind};
 use crate::system::{TIMEOUT, output, require_root, retry, systemctl};
@@ -59,15 +60,18 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
 fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     require_root()?;
     let mut outcomes = Vec::new();
+    let release = supervisor::require_supported_release();
     for daemon in daemons::running()?.iter().filter(|daemon| daemon.is_outdated) {
-        let error = if arguments.check { None } else { upgrade(daemon, arguments.bricks).err() };
-        let outcome = Outcome {
-            name: daemon.kind.to_string(),
-            pid: daemon.pid,
-            upgraded: !arguments.check && error.is_none(),
-            action: error.is_some().then(|| manual_action(&daemon.kind, arguments.bricks)),
-            reason: error.map(|error| format!("{error:#}")),
+        let obstacle = match &release {
+            Err(obsolete) => Some((obsolete.to_string(), ObsoleteRelease::REMEDY)),
+            Ok(()) if arguments.check => None,
+            Ok(()) => upgrade(daemon, arguments.bricks)
+                .err()
+                .map(|error| (format!("{error:#}"), manual_action(&daemon.kind, arguments.bricks))),
         };
+        let (reason, action) = obstacle.unzip();
+        let upgraded = !arguments.check && reason.is_none();
+        let outcome = Outcome { name: daemon.kind.to_string(), pid: daemon.pid, upgraded, reason, action };
         if !arguments.json {
             println!("{}: {}", if outcome.upgraded { "upgraded" } else { "not upgraded" }, outcome.name);
             if let (Some(reason), Some(action)) = (&outcome.reason, outcome.action) {

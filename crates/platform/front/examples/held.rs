@@ -19,7 +19,7 @@ const LOOP: &str = "loop";
 
 fn hold(words: &[OsString]) -> Result<(), Box<dyn Error>> {
     let arguments: Vec<_> = [OsString::from("work")].into_iter().chain(words.iter().cloned()).collect();
-    match supervise(&std::env::current_exe()?, &arguments, &|_| supervisor::StuckPolicy::Wait)? {
+    match supervise(&std::env::current_exe()?, &arguments, supervisor::StuckPolicy::Wait)? {
         WorkerExit::Exited(0) => Ok(()),
         ended => Err(format!("the worker ended: {ended:?}").into()),
     }

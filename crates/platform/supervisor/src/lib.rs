@@ -4,12 +4,13 @@
 //! stores named records, each with opaque data and descriptors, and its successor fetches them. The
 //! supervisor opens nothing, locks no memory and does not interpret the records.
 //!
-//! An upgrade replaces only the worker, so a new worker must stay compatible with the supervisors of earlier
-//! releases.
+//! An upgrade replaces only the worker, so a new worker must stay compatible with the supervisors of every
+//! release that [`require_supported_release`] accepts.
 
 pub mod logins;
 mod message;
 pub mod mount;
+mod release;
 mod slab;
 mod supervise;
 pub mod systemd;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use rustix::net::sockopt::{self, Timeout};
 
 use message::{Kind, Message};
+pub use release::{ObsoleteRelease, require_supported_release};
 pub use slab::{Slab, SlabBuffer};
 pub use supervise::{StuckPolicy, SupervisorError, WorkerExit, supervise, supervise_forwarding};
 pub use table::{Slot, Table};

@@ -101,8 +101,7 @@ type Store = BTreeMap<String, (Vec<u8>, Vec<OwnedFd>)>;
 /// effect. The first restart is immediate, and later ones are delayed increasingly. Each start opens
 /// `program` anew, so a replaced executable takes effect.
 ///
-/// If a crashed worker does not exit completely, `stuck` is called with the names of the stored records to
-/// choose a policy.
+/// If a crashed worker does not exit completely, `stuck` decides how long to wait for it.
 ///
 /// The calling process must not start other children.
 ///
@@ -111,7 +110,7 @@ type Store = BTreeMap<String, (Vec<u8>, Vec<OwnedFd>)>;
 pub fn supervise(
     program: &Path,
     arguments: &[OsString],
-    stuck: &dyn Fn(&[&str]) -> StuckPolicy,
+    stuck: StuckPolicy,
 ) -> Result<WorkerExit, SupervisorError> {
     supervise_forwarding(program, arguments, &[], stuck)
 }
@@ -124,7 +123,7 @@ pub fn supervise_forwarding(
     program: &Path,
     arguments: &[OsString],
     forwarded: &[Signal],
-    stuck: &dyn Fn(&[&str]) -> StuckPolicy,
+    stuck: StuckPolicy,
 ) -> Result<WorkerExit, SupervisorError> {
     let mut signals = Signals::new(forwarded)?;
     let mut store = Store::new();
@@ -183,7 +182,7 @@ fn serve_worker(
     socket: &OwnedFd,
     signals: &mut Signals,
     store: &mut Store,
-    stuck: &dyn Fn(&[&str]) -> StuckPolicy,
+    stuck: StuckPolicy,
 ) -> io::Result<ExitStatus> {
     let pid = Pid::from_child(child);
     let pidfd = rustix::process::pidfd_open(pid, PIDFD_THREAD)
@@ -210,7 +209,7 @@ fn serve_worker(
             };
         }
         if died {
-            return wait_for_exit(child, || stuck(&store.keys().map(String::as_str).collect::<Vec<_>>()));
+            return wait_for_exit(child, stuck);
         }
     }
 }
@@ -234,11 +233,11 @@ fn has_only_threads_named(child: &Child, name: &str) -> bool {
 
 /// Waits for a worker whose main thread has exited. Another of its threads may be stuck in the kernel,
 /// waiting for a reply that only the worker could send.
-fn wait_for_exit(child: &mut Child, stuck: impl FnOnce() -> StuckPolicy) -> io::Result<ExitStatus> {
+fn wait_for_exit(child: &mut Child, stuck: StuckPolicy) -> io::Result<ExitStatus> {
     if let Some(status) = wait_with_timeout(child, THREAD_EXIT_GRACE)? {
         return Ok(status);
     }
-    let timeout = match stuck() {
+    let timeout = match stuck {
         StuckPolicy::Wait => return child.wait(),
         StuckPolicy::WaitExceptFor(name) => {
             while !has_only_threads_named(child, name) {

@@ -15,7 +15,7 @@ use gluster_brick::{
 use gluster_client::{InFlightCall, RawReply, Session, Task, Volume};
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
-use gluster_format::lease::{Compound, REVISION};
+use gluster_format::lease::Compound;
 use gluster_format::program::Fop;
 use gluster_format::rpc::Caller;
 use gluster_format::write_delegation::GRACE_MIN;
@@ -563,7 +563,7 @@ impl World {
         let served: &Brick = self.servers[brick].brick.as_ref().expect("the brick runs");
         let (reclaimed, unblocked) = served.attach_mount(peer, self.write_buffers.mount_id(client), wanted);
         self.grant(unblocked);
-        Session::new(REVISION).with_reclaimed(&reclaimed)
+        Session::default().with_reclaimed(&reclaimed)
     }
 
     /// Closes the brick's end of a connection, which releases the client's files and locks.

@@ -108,8 +108,6 @@ pub struct AttributeChanges {
     pub gid: Option<u32>,
     pub atime: Option<Timestamp>,
     pub mtime: Option<Timestamp>,
-    /// The new status change time; `None` means the current time.
-    pub ctime: Option<Timestamp>,
     /// Inode flags (immutable, append-only) that would normally forbid an attribute change, but are
     /// disregarded for this one.
     pub ignored_flags: Flags,
@@ -187,7 +185,7 @@ impl<'t, 'c> Inode<'t, 'c> {
         if let Some(time) = changes.mtime {
             dinode.set_mtime(time);
         }
-        dinode.set_ctime(changes.ctime.unwrap_or(now));
+        dinode.set_ctime(now);
         if let Some(mode) = changes.mode {
             Xattrs::new(self.tx, self.ino).chmod_acl(mode)?;
         }

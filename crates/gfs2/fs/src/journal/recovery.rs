@@ -23,7 +23,7 @@ struct MasterStatfs {
     counters: StatfsChange,
     last_merged: MergeMarker,
     /// The latest merge of each journal, by its ID modulo the length. Beside kernel nodes, different nodes complete
-    /// interrupted recoveries in any order, so `last_merged` does not suffice. The first release lacks this field.
+    /// interrupted recoveries in any order, so `last_merged` does not suffice. Release 0.1.0 has left zeros here.
     merged: [MergeMarker; 14],
 }
 

@@ -5,7 +5,7 @@
 //!
 //! - Beside kernel nodes, from the control lock. The merge follows once glocks are unblocked, because a kernel
 //!   node does not release a glock that it was granted during recovery.
-//! - Otherwise each node tries all journals itself, under the mount lock, as nodes of the first release do.
+//! - Otherwise each node tries all journals itself, under the mount lock.
 
 mod withdraw;
 

@@ -34,8 +34,8 @@ impl Listing {
                     locks.insert(lock, (LockName::from_bytes(&name), state));
                     pending.extend(is_pending.then_some(lock));
                 }
-                ClientEvent::Joined { slot, has_kernel_peers, can_resume } => {
-                    break Membership { slot, has_kernel_peers, can_resume };
+                ClientEvent::Joined { slot, has_kernel_peers, .. } => {
+                    break Membership { slot, has_kernel_peers };
                 }
                 ClientEvent::Refused(why) => return Err(JoinError::Refused(why)),
                 // The listing supersedes the events that were meant for the previous daemon.
@@ -58,19 +58,17 @@ impl Listing {
 }
 
 impl LockDlm {
-    /// Lets a later daemon `resume` this mount with `token`, which must be random, and `store`. Returns false if
-    /// the lock manager does not support that. Call it before any file is opened.
+    /// Lets a later daemon `resume` this mount with `token`, which must be random, and `store`.
+    /// Call it before any file is opened.
     ///
     /// # Errors
     /// ESHUTDOWN if the connection has ended.
-    pub fn allow_resume(&self, token: u64, store: Arc<dyn HandoverStore>) -> Result<bool, Errno> {
-        if self.can_resume {
-            self.connection.send(&ClientRequest::AllowResume(token))?;
-            let mut state = self.state.lock();
-            store.set(HandoverKey::RecoveredGeneration, state.recovery.recovered_generation().into());
-            state.handover = Some(store);
-        }
-        Ok(self.can_resume)
+    pub fn allow_resume(&self, token: u64, store: Arc<dyn HandoverStore>) -> Result<(), Errno> {
+        self.connection.send(&ClientRequest::AllowResume(token))?;
+        let mut state = self.state.lock();
+        store.set(HandoverKey::RecoveredGeneration, state.recovery.recovered_generation().into());
+        state.handover = Some(store);
+        Ok(())
     }
 
     /// Takes over the locks of the daemon that called `allow_resume` with `token` and `store`.

@@ -19,9 +19,6 @@ use crate::state::MountState;
 const RETRY_DELAYS: [Duration; 3] =
     [Duration::from_millis(10), Duration::from_millis(100), Duration::from_secs(1)];
 
-/// The pause between further attempts beside nodes of the first release, which do not take over a deletion.
-const LATE_RETRY_DELAY: Duration = Duration::from_secs(10);
-
 /// The pause between attempts while this node's own iopen glock is in the way. During a network fault that can last
 /// for any time.
 const LOCAL_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -105,12 +102,11 @@ impl<'a> Deleter<'a> {
         }
         let _deleting = self.unlinked.deleting.lock();
         let is_due = self.unlinked.queue.remove_referenced(ino);
-        if is_due && let Err(busy) = self.try_delete(ino) {
-            let may_have_old_peers = self.state.is_shared() && !self.state.has_kernel_peers();
-            if let Some((delay, attempts)) = next_attempt(busy, deletion.attempts, may_have_old_peers) {
-                let released = deletion.released.filter(|_| delay < LATE_RETRY_DELAY);
-                self.unlinked.queue.examine_after(delay, ino, Deletion { attempts, released });
-            }
+        if is_due
+            && let Err(busy) = self.try_delete(ino)
+            && let Some((delay, attempts)) = next_attempt(busy, deletion.attempts)
+        {
+            self.unlinked.queue.examine_after(delay, ino, Deletion { attempts, ..deletion });
         }
     }
 
@@ -172,14 +168,11 @@ impl<'a> Deleter<'a> {
 }
 
 /// Returns the pause before the next attempt at a deletion and the new count of attempts, or `None` if the deletion
-/// is left to another node. `may_have_old_peers` means that nodes of the first release may have the mount too.
-fn next_attempt(busy: IopenBusy, attempts: usize, may_have_old_peers: bool) -> Option<(Duration, usize)> {
+/// is left to another node.
+fn next_attempt(busy: IopenBusy, attempts: usize) -> Option<(Duration, usize)> {
     match busy {
         IopenBusy::Local => Some((LOCAL_RETRY_DELAY, attempts)),
-        IopenBusy::Remote => {
-            let late = may_have_old_peers.then_some(LATE_RETRY_DELAY);
-            RETRY_DELAYS.get(attempts).copied().or(late).map(|delay| (delay, attempts + 1))
-        }
+        IopenBusy::Remote => RETRY_DELAYS.get(attempts).map(|delay| (*delay, attempts + 1)),
     }
 }
 
@@ -190,7 +183,7 @@ mod tests {
     #[test]
     fn a_deletion_is_given_up_only_to_a_node_that_was_notified() {
         let count = |busy| {
-            let next = |attempts: &usize| next_attempt(busy, *attempts, false).map(|(_, attempts)| attempts);
+            let next = |attempts: &usize| next_attempt(busy, *attempts).map(|(_, attempts)| attempts);
             std::iter::successors(Some(0), next).take(100).count()
         };
         assert_eq!([count(IopenBusy::Remote), count(IopenBusy::Local)], [4, 100]);

@@ -59,9 +59,8 @@ impl Handler {
         let is_direct = flags as i32 & libc::O_DIRECT != 0;
         let mark = if inode.flags.contains(Flags::APPEND_ONLY) { OPENED_APPEND_ONLY } else { 0 };
         let open_file = self.next_file_handle.fetch_add(1, Relaxed) | mark;
-        let mut opened = match (&self.shared, &self.low_space) {
-            (_, Some(low_space)) => return Ok(low_space.open(&self.fs, access != libc::O_RDONLY)),
-            (Some(shared), None) => {
+        let mut opened = match &self.shared {
+            Some(shared) => {
                 if access == libc::O_RDWR {
                     files.add_mapping(ino).map_err(errno_of)?;
                     shared.handover.set(HandoverKey::Mapping { ino, open_file }, 0);
@@ -72,7 +71,7 @@ impl Handler {
                     if access == libc::O_RDONLY { FOPEN_KEEP_CACHE } else { FOPEN_DIRECT_IO | parallel };
                 OpenOut { open_flags, fh: open_file, ..OpenOut::default() }
             }
-            (None, None) => {
+            None => {
                 // The kernel would otherwise send the parts of a large direct append in any order.
                 let in_order = if is_direct && is_protected(inode) { FOPEN_DIRECT_IO } else { 0 };
                 let open_flags = FOPEN_KEEP_CACHE | FOPEN_NOFLUSH | in_order;
@@ -87,7 +86,7 @@ impl Handler {
 
     /// Whether this is a single-node mount that drops the pages which a write has bypassed.
     fn can_drop_written_pages(&self) -> bool {
-        !self.is_shared && self.low_space.is_none()
+        !self.is_shared
     }
 
     /// Makes a file that has just been created for writing only bypass the page cache.
@@ -121,10 +120,8 @@ impl Handler {
         request: &Request<'_>,
     ) -> Outcome {
         self.uncached_files.remove(ino);
-        match &self.low_space {
-            Some(low_space) => low_space.closed(ino, release.fh),
-            None if access_mode(release.flags) == libc::O_RDWR => self.mappings.released(ino),
-            None => {}
+        if access_mode(release.flags) == libc::O_RDWR {
+            self.mappings.released(ino);
         }
         if release.release_flags & RELEASE_FLOCK_UNLOCK != 0 {
             self.flock(ino, release.lock_owner, libc::F_UNLCK, false, request)?;
@@ -191,10 +188,6 @@ impl Handler {
             SEEK_HOLE => Seek::Hole,
             _ => return Err(Errno::INVAL),
         };
-        if self.low_space.is_some() {
-            // Any page may be dirty. From now on the kernel reports whole files as data.
-            return Err(Errno::NOSYS);
-        }
         if self.write_back_holes(ino) {
             return files.seek(ino, args.offset, wanted).map(Answer::Offset).map_err(errno_of);
         }

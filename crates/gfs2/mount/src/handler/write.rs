@@ -61,9 +61,6 @@ impl Handler {
         let done = self
             .admit_write(files, request, &inode, write)
             .and_then(|()| files.write_in_mode(ino, write.offset, bytes, mode_of(write)));
-        if let Some(low_space) = &self.low_space {
-            low_space.written(&self.fs, request.node, ino, write, &done);
-        }
         if let Err(Error::Refused(errno)) = done {
             log_lost_store(ino, write, errno);
         }
@@ -148,9 +145,7 @@ impl Handler {
         write: &WriteIn,
     ) -> Result<(), Error> {
         if is_writeback(write) {
-            // The writeback cache sends whole pages of appends, and writes from before the flag was set.
-            let is_refused = self.low_space.is_none() && self.is_from_forbidden_mapping(inode, write);
-            return if is_refused { Err(REFUSED) } else { Ok(()) };
+            return if self.is_from_forbidden_mapping(inode, write) { Err(REFUSED) } else { Ok(()) };
         }
         // `O_APPEND` alone proves nothing, because of `RWF_NOAPPEND`. A shared mount chooses the offset itself, and
         // a resent append may have been executed.

@@ -12,9 +12,9 @@ pub(super) enum WorkerError {
     #[error("{0}")]
     Open(#[from] OpenError),
     #[error(
-        "a mount on a lock manager of the first release cannot be resumed after its daemon has exited; unmount it and mount it again"
+        "a mount that Lockstep 0.2.0 or earlier has made cannot be resumed; unmount it and mount it again"
     )]
-    NotRestartable,
+    ObsoleteMount,
     #[error("cannot take over the previous daemon's locks: {0}; unmount the file system and mount it again")]
     Resume(gfs2_fs::JoinError),
     #[error("{0}")]

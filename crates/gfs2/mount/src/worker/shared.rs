@@ -40,22 +40,17 @@ pub(super) fn open(
     getrandom(&mut token, GetRandomFlags::empty())
         .map_err(io::Error::from)
         .map_err(system("cannot get random bytes"))?;
-    let mut is_restartable = false;
-    if let Some(supervisor) = supervisor
-        && dlm
-            .allow_resume(u64::from_le_bytes(token), Arc::clone(&handover) as Arc<dyn HandoverStore>)
-            .map_err(OpenError::from)?
-    {
+    if let Some(supervisor) = supervisor {
+        dlm.allow_resume(u64::from_le_bytes(token), Arc::clone(&handover) as Arc<dyn HandoverStore>)
+            .map_err(OpenError::from)?;
         fs.record_operations(redo)?;
         let memory = handover.descriptor().map_err(supervisor_failed)?;
         supervisor.store(LOCKS, &token, &[memory.as_fd(), connection.as_fd()]).map_err(supervisor_failed)?;
-        is_restartable = true;
     }
     Ok(Mounted {
         fs,
         completed: Default::default(),
         shared: Some(SharedState { dlm, handover, names: Arc::default() }),
-        is_restartable,
     })
 }
 
@@ -103,5 +98,5 @@ pub(super) fn resume(
     let names: Arc<DentryNames> = Arc::default();
     let kernel = |root: u64| KernelCache::new(server.notifier(), root, Arc::clone(&names), request);
     let (fs, completed) = FileSystem::resume_shared(device, options, Arc::clone(&dlm), inheritance, kernel)?;
-    Ok(Mounted { fs, completed, shared: Some(SharedState { dlm, handover, names }), is_restartable: true })
+    Ok(Mounted { fs, completed, shared: Some(SharedState { dlm, handover, names }) })
 }

@@ -5,6 +5,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use block::Device;
+use fuse::abi::InitFlags;
 use fuse::{Server, Session};
 use gfs2_fs::{FileSystem, HandoverKey, HandoverStore, Options, RedoLog};
 use supervisor::Supervisor;
@@ -17,7 +18,6 @@ use super::{session, shared};
 use crate::handler::Mounted;
 use crate::kernel_cache::KernelCache;
 use crate::options::MountRequest;
-use crate::start::NOT_RESTARTABLE;
 use crate::{busy_device, dlm};
 
 /// A mount that is ready to be served.
@@ -62,14 +62,9 @@ pub(super) fn mount(
     };
     let (device, options) = disk.into_data_path()?;
     let mounted = match locking.shared_table() {
-        Some(table) => {
-            shared::open(device, &options, table, request.waits_for_quorum, redo, supervisor.as_deref_mut())?
-        }
+        Some(table) => shared::open(device, &options, table, request.waits_for_quorum, redo, supervisor)?,
         None => open_single_node(device, &options, redo)?,
     };
-    if let Some(supervisor) = supervisor.filter(|_| !mounted.is_restartable) {
-        supervisor.store(NOT_RESTARTABLE, &[], &[]).map_err(supervisor_failed)?;
-    }
     drop(exclusive_open);
     let server = session::mount(request, caller, mounted.fs.statfs()?.block_bytes, mounted.shared.is_some())?;
     if let Some(shared) = &mounted.shared {
@@ -87,7 +82,7 @@ pub(super) fn resume(
     supervisor: &mut Supervisor,
 ) -> Result<Started, WorkerError> {
     let Predecessor { session, locks, redo } = predecessor;
-    let locks = locking.shared_table().map(|_| locks.ok_or(WorkerError::NotRestartable)).transpose()?;
+    let locks = locking.shared_table().map(|_| locks.ok_or(WorkerError::ObsoleteMount)).transpose()?;
     let redo = match redo {
         Some(memory) => {
             RedoLog::inherit(memory).map_err(system("cannot read the previous worker's redo log"))?
@@ -108,6 +103,9 @@ pub(super) fn resume(
     };
     let (device, options) = disk.into_data_path()?;
     let server = resume_session(session).map_err(system("cannot resume the FUSE session"))?;
+    if server.negotiated().flags.contains(InitFlags::WRITEBACK_CACHE) {
+        return Err(WorkerError::ObsoleteMount);
+    }
     let mounted = match locks {
         Some(locks) => shared::resume(device, &options, request, locks, redo, &server, supervisor)?,
         None => open_single_node(device, &options, redo)?,
@@ -129,5 +127,5 @@ fn open_single_node(
     redo: RedoLog,
 ) -> Result<Mounted, WorkerError> {
     let (fs, completed) = FileSystem::open_with_redo(device, options, Some(redo))?;
-    Ok(Mounted { fs: Arc::new(fs), completed, shared: None, is_restartable: true })
+    Ok(Mounted { fs: Arc::new(fs), completed, shared: None })
 }

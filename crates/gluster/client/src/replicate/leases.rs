@@ -58,7 +58,7 @@ impl Leases<'_> {
 
     /// Whether all bricks are connected, and can postpone the flush of an RMDIR until the name is reused.
     pub fn flushes_on_reuse(self) -> bool {
-        self.all_sessions(|it, _| it.flushes_on_reuse())
+        self.all_sessions(|_, _| true)
     }
 
     /// Whether every brick that grants leases has held one on `gfid` for this client without interruption

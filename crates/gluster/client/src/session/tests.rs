@@ -179,9 +179,8 @@ fn the_brick_checks_a_users_open_of_a_fragment() {
 }
 
 #[test]
-fn a_tree_removal_is_announced_only_to_a_brick_that_knows_of_it() {
-    for (revision, is_announced) in [(2, false), (3, true)] {
-        let mut session = Session::new(revision);
-        assert_eq!([session.announce_tree_removal(ROOT), session.has_prelude()], [is_announced; 2]);
-    }
+fn a_tree_removal_is_announced_with_the_next_call() {
+    let mut session = Session::default();
+    assert!(session.announce_tree_removal(ROOT));
+    assert!(session.has_prelude());
 }

@@ -95,9 +95,7 @@ impl Session {
 
     /// Whether the inode is leased, and the brick can grant another write delegation.
     pub(crate) fn may_request_delegation(&self, gfid: &Gfid) -> bool {
-        self.revision >= 2
-            && self.writes.0.len() < write_delegation::DELEGATIONS_MAX
-            && self.cache.is_leased(gfid)
+        self.writes.0.len() < write_delegation::DELEGATIONS_MAX && self.cache.is_leased(gfid)
     }
 
     pub(crate) fn is_uncontended(&self, gfid: &Gfid) -> bool {

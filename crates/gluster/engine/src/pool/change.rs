@@ -143,13 +143,6 @@ pub enum Change {
     Adopt,
 }
 
-impl Change {
-    /// Whether Lockstep 0.2 cannot read this change.
-    pub const fn is_after_second_release(&self) -> bool {
-        matches!(self, Self::Bitrot { .. } | Self::Snapshot(_) | Self::Geo(_))
-    }
-}
-
 impl Pool {
     /// Applies a change atomically.
     ///
@@ -158,7 +151,6 @@ impl Pool {
     pub fn apply(&mut self, change: &Change) -> Result<(), Refusal> {
         let before = cfg!(debug_assertions).then(|| self.clone());
         let outcome = self.step(change);
-        self.excludes_second_release |= outcome.is_ok() && change.is_after_second_release();
         if let Some(before) = before {
             invariants::check_step(&before, change, outcome.is_err(), self);
         }

@@ -2,7 +2,7 @@
 //!
 //! | Protocol | Releases |
 //! |---|---|
-//! | 0 | Up to 0.3.0 |
+//! | 0 | 0.3.0 |
 //! | 1 | 0.4.0 |
 
 use gluster_api::Refusal;

@@ -293,9 +293,7 @@ fn only_a_replicated_volume_has_the_json_of_the_first_release() {
         has_arbiter: bool,
     }
     let (mut pool, _) = web_data();
-    assert!(!pool.excludes_first_release());
     pool.apply(&dispersed("e", 3, 1, "/e")).expect("created");
-    assert!(pool.excludes_first_release());
     let json = serde_json::to_value(&pool).expect("JSON");
     let read = |index: usize| serde_json::from_value::<FirstRelease>(json["volumes"][index].clone()).ok();
     assert_eq!([read(0), read(1)], [Some(FirstRelease { replicas: 2, has_arbiter: false }), None]);
@@ -309,7 +307,6 @@ fn the_op_version_only_rises_and_selects_the_files_of_11() {
         pool.apply(&Change::RaiseOpVersion(version)).expect_err("out of range");
     }
     pool.apply(&Change::RaiseOpVersion(110_000)).expect("raised");
-    assert!(pool.excludes_first_release());
     assert_eq!(
         store::volume(&volume, pool.release()).to_string(),
         captured!("info").replace("nfs.disable=on\n", "")

@@ -207,7 +207,7 @@ fn quota_that_the_first_release_took_over_is_held_until_it_is_enabled_again() {
     let adopted = Volume { state: VolumeState::Started, ..with("features.quota=on") };
     assert!(adopted.findings().is_empty());
     let mut pool = Pool { volumes: vec![Volume { quota: None, ..adopted }], ..Pool::default() };
-    assert!(pool.volumes[0].is_held(Component::Bricks) && !pool.excludes_first_release());
+    assert!(pool.volumes[0].is_held(Component::Bricks));
     let reset = Change::Reset { volume: "webData".into(), key: None };
     pool.apply(&reset).expect("as the earlier release applied it");
     assert!(!pool.volumes[0].has_quota());
@@ -217,9 +217,7 @@ fn quota_that_the_first_release_took_over_is_held_until_it_is_enabled_again() {
     {
         pool.apply(&change).expect("accepted");
     }
-    assert!(
-        pool.volumes[0].has_quota() && pool.volumes[0].findings().is_empty() && pool.excludes_first_release()
-    );
+    assert!(pool.volumes[0].has_quota() && pool.volumes[0].findings().is_empty());
     assert_eq!(store::volume(&pool.volumes[0], V10).get("quota-version"), Some("2"));
 }
 
@@ -263,14 +261,6 @@ fn a_debugging_translator_stands_above_the_one_that_it_names() {
     assert!(
         volume.findings().is_empty() && nodes.iter().all(|node| options::unsupported_in(node).is_empty())
     );
-}
-
-#[test]
-fn the_first_release_would_not_protect_files() {
-    let excludes = |line| Pool { volumes: vec![with(line)], ..Pool::default() }.excludes_first_release();
-    let lines =
-        ["features.worm-file-level=on", "locks.mandatory-locking=forced", "locks.mandatory-locking=off"];
-    assert_eq!(lines.map(excludes), [true, true, false]);
 }
 
 #[test]

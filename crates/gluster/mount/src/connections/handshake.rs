@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use gluster_client::{Graph, Session};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{SUBDIRECTORY_KEY, SetVolume, SetVolumeReply};
-use gluster_format::lease::FEATURE_KEY;
+use gluster_format::lease::{FEATURE_KEY, REVISION};
 use gluster_format::ping_timeout;
 use gluster_format::program::{FOP, HANDSHAKE, Handshake};
 use gluster_format::set_membership::SetMembership;
@@ -136,6 +136,13 @@ impl BrickConnections {
                 Refusal { is_of_authentication: why.starts_with(REFUSAL), why },
             ));
         }
+        let lease_revision = reply_dict.number(FEATURE_KEY);
+        if lease_revision.is_some_and(|revision| revision < REVISION) {
+            return Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "the brick runs Lockstep 0.2.0 or earlier, which must be upgraded to 0.3.0 first",
+            ));
+        }
         if let Some((kept, id)) = volume_id.zip(reply_dict.text(VOLUME_ID_KEY)) {
             kept.get_or_init(|| id.to_vec());
         }
@@ -144,12 +151,12 @@ impl BrickConnections {
             .filter(|_| has_files)
             .inspect(|id| _ = self.served_volume.set(id.to_vec()));
         self.attach_unless_former(link, stream.socket(), SetMembership::from_reply(&reply_dict))?;
-        let session = |revision: i64| Session::new(revision).with_reclaimed(&reclaims(&reply_dict));
+        let session = |_| Session::default().with_reclaimed(&reclaims(&reply_dict));
         Connection::start(
             stream,
             &self.reactor,
             &self.volume,
-            self.leasing.get().cloned().zip(reply_dict.number(FEATURE_KEY).map(session)),
+            self.leasing.get().cloned().zip(lease_revision.map(session)),
             (is_mount && reply_dict.contains(ping_timeout::FEATURE_KEY)).then_some(ping_timeout_s),
             self.term.get().cloned(),
         )

@@ -89,12 +89,7 @@ impl Jobs {
         let peer_requests = own.peer_requests();
         let servers = Arc::new(Servers::new(own.local.clone(), own.client.clone(), peer_requests.clone()));
         let protocol = Arc::new(PoolProtocol::new(own.local.clone(), own.consensus.clone(), servers.clone()));
-        let proposer = Arc::new(Proposer::new(
-            own.local.clone(),
-            own.consensus.clone(),
-            servers.clone(),
-            protocol.clone(),
-        ));
+        let proposer = Arc::new(Proposer::new(own.local.clone(), own.consensus.clone(), protocol.clone()));
         let peer_admin = Arc::new(PeerAdmin::new(
             own.local.clone(),
             own.consensus.clone(),

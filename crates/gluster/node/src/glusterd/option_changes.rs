@@ -10,7 +10,7 @@ use std::sync::Arc;
 use gluster_api::quota::{DEEM_STATFS, INODE_QUOTA, QUOTA};
 use gluster_api::{Refusal, Response, outcome};
 use gluster_conf::findings::{self, Component, Finding};
-use gluster_conf::options::{self, OP_VERSION, OP_VERSION_10};
+use gluster_conf::options::{self, OP_VERSION};
 use gluster_engine::pool::{Change, Pool, check_disperse_option};
 use gluster_engine::store;
 use support::Support;
@@ -71,7 +71,7 @@ impl OptionChanges {
         for (key, value) in &typed {
             let key = options::key_in(key, pool.release())?;
             volume.map_or(Ok(()), |volume| check_disperse_option(volume, key, value))?;
-            volume.map_or(Ok(()), |volume| self.check_trash_option(pool, volume, key, value))?;
+            volume.map_or(Ok(()), |volume| self.check_trash_option(volume, key, value))?;
             if key == "server.statedump-path" && value.starts_with('/') && !Path::new(value).is_dir() {
                 return Refusal::new(format!("{value}: Not a directory"));
             }
@@ -131,14 +131,8 @@ impl OptionChanges {
     ) -> Result<Response, Refusal> {
         let mut changed = pool.clone();
         changed.apply(&change)?;
-        if !self.consensus.is_member() {
-            if findings_of(&changed, name).len() < findings_of(pool, name).len() {
-                return self.repair_before_adoption(changed, name);
-            }
-        } else if let Some(key) =
-            keys.iter().find(|key| op_version_of(key).is_none_or(|of| of > OP_VERSION_10))
-        {
-            self.proposer.require_current_release(pool, &format!("{key} can be changed"))?;
+        if !self.consensus.is_member() && findings_of(&changed, name).len() < findings_of(pool, name).len() {
+            return self.repair_before_adoption(changed, name);
         }
         if let (Ok(volume), Ok(changed)) = (pool.volume(name), changed.volume(name)) {
             self.check_sharding(volume, changed)?;

@@ -133,12 +133,6 @@ impl PeerAdmin {
         while Instant::now() < until {
             match self.servers.request(id, PeerRequest::Log) {
                 Ok(PeerReply::Log(_)) => return Ok(()),
-                // The first release closes the connection on this request.
-                Err(error)
-                    if error.kind() == ErrorKind::UnexpectedEof && self.local.pool().protocol() == 0 =>
-                {
-                    return Ok(());
-                }
                 _ => threads::sleep(JOIN_POLL),
             }
         }

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::consensus::raft_id;
 use super::local_server::LocalServer;
-use super::peers::{self, PeerConnection, PeerReply, PeerRequest, Route};
+use super::peers::{PeerConnection, PeerReply, PeerRequest, Route};
 use super::pool_secret::PoolSecret;
 use super::resolve;
 
@@ -40,15 +40,20 @@ impl PeerClient {
 
     /// Sends one request to another server, on a new connection.
     pub fn request(&self, peer: Uuid, request: &PeerRequest) -> io::Result<PeerReply> {
-        self.try_addresses(raft_id(peer), |route| {
-            peers::send_request(route, self.local.id, &self.secret.current(), request)
-        })
+        self.try_addresses(raft_id(peer), |route| self.open(route)?.request(request))
     }
 
     pub fn connect(&self, peer_raft_id: u64) -> io::Result<PeerConnection> {
-        self.try_addresses(peer_raft_id, |route| {
-            PeerConnection::open(route, self.local.id, &self.secret.current())
-        })
+        self.try_addresses(peer_raft_id, |route| self.open(route))
+    }
+
+    fn open(&self, route: Route) -> io::Result<PeerConnection> {
+        let mut connection = PeerConnection::open(route, self.local.id, &self.secret.current())?;
+        // Every member of a pool with a higher protocol has confirmed that.
+        if self.local.pool().required_protocol == 0 {
+            connection.require_supported_release()?;
+        }
+        Ok(connection)
     }
 
     fn try_addresses<T>(&self, peer_raft_id: u64, reach: impl Fn(Route) -> io::Result<T>) -> io::Result<T> {

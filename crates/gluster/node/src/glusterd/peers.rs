@@ -28,7 +28,7 @@ use super::replicas::{Finding, Fragment, Inspection, NamePage, Position, Relativ
 pub use auth::{Secret, SessionAuth, random};
 pub use channel::{Channel, Route, TcpChannel, is_superseded};
 pub use client::{
-    PRIVILEGED_PORTS, PeerConnection, fetch_log, read_parts, send_invitation, send_rejoin_request,
+    PRIVILEGED_PORTS, PeerConnection, fetch_log, is_closed, read_parts, send_invitation, send_rejoin_request,
     send_request, write_parts,
 };
 
@@ -49,7 +49,7 @@ pub const REQUEST: u32 = 4;
 /// not authenticated.
 pub const REJOIN: u32 = 5;
 /// The peer RPC procedure that continues the connection with TLS and the node certificates. It has no arguments and
-/// no results. A server without a certificate rejects it as unknown, as the first release does.
+/// no results. A server without a certificate rejects it as unknown.
 pub const STARTTLS: u32 = 6;
 
 /// Asks a server to join the sender's pool.
@@ -141,10 +141,9 @@ pub enum InvitationReply {
 pub enum PeerRequest {
     /// Checks that the server is reachable.
     Ping,
-    /// Asks whether the receiving server's Lockstep release knows GlusterFS 11 and dispersed volumes, and
-    /// can reset unknown option keys. An earlier release does not reply.
+    /// Release 0.3.0 asks this before some changes, to find servers of 0.1.0.
     KnowsAllKeys,
-    /// Asks whether the release is later than 0.2. An earlier one does not reply.
+    /// Asks whether the release is supported. Releases up to 0.2.0 close the connection.
     IsAfterSecondRelease,
     /// Asks for the highest protocol that the server understands. One of protocol 0 does not reply.
     Protocol,

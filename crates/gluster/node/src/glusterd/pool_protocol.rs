@@ -1,6 +1,6 @@
 //! Negotiates the pool's protocol, so that no server gets a change or a request that it would misread.
 
-use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::consensus::Consensus;
 use super::local_server::LocalServer;
-use super::peers::{PeerReply, PeerRequest};
+use super::peers::{PeerReply, PeerRequest, is_closed};
 use super::servers::Servers;
 
 /// The interval at which the daemon looks whether the protocol is worth asking for.
@@ -34,7 +34,10 @@ fn objection(reply: &std::io::Result<PeerReply>, needed: u32) -> Option<&'static
         Ok(PeerReply::Protocol(protocol)) if *protocol >= needed => None,
         Ok(_) => Some(OUTDATED),
         // A server of protocol 0 closes the connection on an unknown request.
-        Err(error) if matches!(error.kind(), UnexpectedEof | ConnectionReset) => Some(OUTDATED),
+        Err(error) if is_closed(error) => (needed > 0).then_some(OUTDATED),
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            Some("runs Lockstep 0.2.0 or earlier, or is stopping: upgrade it to 0.3.0 first")
+        }
         Err(_) => {
             Some("does not answer, and may run an earlier release: start it, and upgrade it if it does")
         }
@@ -73,7 +76,7 @@ impl PoolProtocol {
     pub fn check_newcomer(&self, peer: &Peer) -> Result<u32, Refusal> {
         let needed = self.local.pool().required_protocol;
         let reply = self.servers.request(peer.id, PeerRequest::Protocol);
-        if let Some(objection) = objection(&reply, needed).filter(|_| needed > 0) {
+        if let Some(objection) = objection(&reply, needed) {
             return Refusal::new(format!("{} {objection}", peer.name()));
         }
         Ok(if let Ok(PeerReply::Protocol(protocol)) = reply { protocol } else { 0 })

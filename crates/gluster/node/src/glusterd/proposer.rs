@@ -1,8 +1,6 @@
 //! Commits changes, and keeps from a server of an earlier release those that it would misread.
 //!
-//! A pool for which [`Pool::excludes_first_release`] holds has no such server: a change that makes it so needs
-//! every server's confirmation, and so does a server that joins afterwards. The same goes for
-//! [`Pool::excludes_second_release`]. Everything later is covered by [`Change::protocol`].
+//! [`Change::protocol`] says which servers those are.
 
 use std::sync::Arc;
 
@@ -13,27 +11,19 @@ use uuid::Uuid;
 
 use super::consensus::{Consensus, Premise};
 use super::local_server::LocalServer;
-use super::peers::{PeerReply, PeerRequest};
 use super::pool_protocol::PoolProtocol;
 use super::provisional::COMMIT_WITHIN;
-use super::servers::Servers;
 
 /// Commits the changes that commands make to the pool's configuration.
 pub struct Proposer {
     local: Arc<LocalServer>,
     consensus: Arc<Consensus>,
-    servers: Arc<Servers>,
     protocol: Arc<PoolProtocol>,
 }
 
 impl Proposer {
-    pub fn new(
-        local: Arc<LocalServer>,
-        consensus: Arc<Consensus>,
-        servers: Arc<Servers>,
-        protocol: Arc<PoolProtocol>,
-    ) -> Self {
-        Self { local, consensus, servers, protocol }
+    pub fn new(local: Arc<LocalServer>, consensus: Arc<Consensus>, protocol: Arc<PoolProtocol>) -> Self {
+        Self { local, consensus, protocol }
     }
 
     /// Refuses unless every server understands the protocol `needed`, and names one that does not.
@@ -42,84 +32,15 @@ impl Proposer {
         if self.consensus.is_member() { self.protocol.require(needed) } else { Ok(()) }
     }
 
-    /// Returns one of `servers` that is down or does not know the `question`.
-    fn find_outdated(
-        &self,
-        servers: impl Iterator<Item = Uuid>,
-        question: fn() -> PeerRequest,
-    ) -> Option<Uuid> {
-        let mut replies = self.servers.request_all(servers, |_| question()).into_iter();
-        replies.find(|(_, reply)| !matches!(reply, Ok(PeerReply::Done))).map(|(id, _)| id)
-    }
-
-    /// Refuses unless every server is known to run this release. `action` continues to "only while…" in the
-    /// message.
-    pub fn require_current_release(&self, pool: &Pool, action: &str) -> Result<(), Refusal> {
-        if pool.excludes_first_release() {
-            Ok(())
-        } else {
-            self.ask_all(pool, || PeerRequest::KnowsAllKeys, action)
-        }
-    }
-
-    fn ask_all(&self, pool: &Pool, question: fn() -> PeerRequest, action: &str) -> Result<(), Refusal> {
-        match self.find_outdated(pool.peers.iter().map(|peer| peer.id), question).and_then(|id| pool.peer(id))
-        {
-            None => Ok(()),
-            Some(peer) => Refusal::new(format!(
-                "{action} only while all servers are up and run this release; {} does not",
-                peer.name()
-            )),
-        }
-    }
-
     /// Tries a change on a copy of `pool`, and checks that every server can apply it.
     pub fn check_readable_by_all(&self, pool: &Pool, change: &Change) -> Result<(), Refusal> {
-        let mut after = pool.clone();
-        after.apply(change)?;
+        pool.clone().apply(change)?;
         pool.check_proposal(change)?;
-        self.require_protocol(change.protocol())?;
-        match change {
-            // The commit explains what a pool that is not adopted yet needs.
-            _ if !self.consensus.is_member() => Ok(()),
-            _ if after.excludes_second_release && !pool.excludes_second_release => self.ask_all(
-                pool,
-                || PeerRequest::IsAfterSecondRelease,
-                "this feature can be used for the first time",
-            ),
-            Change::RaiseOpVersion(_) => self.require_current_release(pool, "the op-version can be raised"),
-            Change::Create(new) if new.geometry.data_bricks().is_some() => {
-                self.require_current_release(pool, "the first dispersed volume can be created")
-            }
-            Change::Create(new) if new.thin_arbiter.is_some() => {
-                self.require_current_release(pool, "the first volume with a thin arbiter can be created")
-            }
-            Change::Quota { .. } => self.require_current_release(pool, "quota can be switched"),
-            Change::Set { .. } if after.excludes_first_release() => {
-                self.require_current_release(pool, "file-level WORM and mandatory locking can be switched on")
-            }
-            _ => Ok(()),
-        }
+        self.require_protocol(change.protocol())
     }
 
     /// Makes a server that has accepted an invitation a member, unless it could not read the pool.
     pub fn admit(&self, peer: Peer) -> Result<(), Refusal> {
-        let (pool, lacks) = (self.local.pool(), |question: fn() -> PeerRequest| {
-            self.find_outdated([peer.id].into_iter(), question).is_some()
-        });
-        if pool.excludes_second_release && lacks(|| PeerRequest::IsAfterSecondRelease) {
-            return Refusal::new(format!(
-                "{} runs Lockstep 0.2 or earlier, or has stopped answering: upgrade it first",
-                peer.name()
-            ));
-        }
-        if pool.excludes_first_release() && lacks(|| PeerRequest::KnowsAllKeys) {
-            return Refusal::new(format!(
-                "{} runs a release of Lockstep without dispersed volumes, quota, thin arbiters and op-version 110000, or has stopped \
-                 answering: upgrade it first",
-                peer.name()
-            ));
-        }
         let protocol = self.protocol.check_newcomer(&peer)?;
         let name = peer.name().to_owned();
         let premise = move |pool: &Pool| {

@@ -1,6 +1,7 @@
 //! Delivers Raft messages, with one thread, queue and connection per peer.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,6 +54,7 @@ impl RaftTransport {
 fn deliver(consensus: &Consensus, client: &PeerClient, queue: Items<Envelope>) {
     let mut link = None;
     let mut until: Option<Instant> = None;
+    let mut was_obsolete = false;
     for envelope in queue {
         let has_arrived = if until.is_some_and(|until| Instant::now() < until) {
             false
@@ -64,8 +66,13 @@ fn deliver(consensus: &Consensus, client: &PeerClient, queue: Items<Envelope>) {
             let sent =
                 sent.and_then(|mut open: PeerConnection| open.call(RAFT, &envelope.bytes).map(|_| open));
             until = sent.is_err().then(|| Instant::now() + RECONNECT_DELAY);
-            if let Err(error) = &sent {
-                tracing::debug!("server {:x}: {error}", envelope.to);
+            match &sent {
+                Ok(_) => was_obsolete = false,
+                Err(error) if error.kind() == ErrorKind::Unsupported && !was_obsolete => {
+                    was_obsolete = true;
+                    tracing::warn!("server {:x} does not take part in the pool: {error}", envelope.to);
+                }
+                Err(error) => tracing::debug!("server {:x}: {error}", envelope.to),
             }
             link = sent.ok();
             link.is_some()

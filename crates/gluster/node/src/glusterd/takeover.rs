@@ -70,16 +70,12 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     }
     let op_version = op_version(settings)?;
     let sessions = geo::read_sessions(settings, &volumes)?;
-    let has_copies =
-        volumes.iter().flat_map(|volume| &volume.bricks).any(|brick| brick.logical_volume.is_some());
-    let excludes_second_release = has_copies || !snapshots.is_empty() || !sessions.is_empty();
     Ok(Some(Pool {
         peers,
         volumes,
         options,
         options_version,
         op_version,
-        excludes_second_release,
         snapshots,
         sessions,
         ..Pool::default()

@@ -51,14 +51,10 @@ fn global_options(gluster: &Cli) -> Result<Vec<(String, String)>, Failure> {
     }
 }
 
-/// Fetches the pool's op-version. A `glusterd` of the first release rejects the request, and always runs at
-/// that of GlusterFS 10.
 fn op_version(gluster: &Cli) -> Result<u32, Failure> {
-    match gluster.request(&Request::OpVersion) {
-        Ok(Response::OpVersion(version)) => Ok(version),
-        Ok(_) => Err(unexpected_response()),
-        Err(Failure::Refused(_)) => Ok(OP_VERSION_10),
-        Err(failure) => Err(failure),
+    match gluster.request(&Request::OpVersion)? {
+        Response::OpVersion(version) => Ok(version),
+        _ => Err(unexpected_response()),
     }
 }
 

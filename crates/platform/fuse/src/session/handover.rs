@@ -28,26 +28,20 @@ impl<T: Transport + From<Device>> Session<T> {
 
     /// Continues the session of a dead server, whose unanswered requests are received first.
     ///
-    /// The caller must replace the supervisor's descriptors with the new ones before it receives a request. If neither
-    /// the kernel nor the dead server has kept the unanswered requests, that fails them.
-    ///
     /// # Errors
-    /// `InvalidInput` if there is no descriptor; otherwise from /dev/fuse and the shared memory.
+    /// `InvalidInput` if a descriptor is missing; otherwise from /dev/fuse and the shared memory.
     pub fn take_over(mut descriptors: Vec<OwnedFd>, negotiated: Negotiated) -> io::Result<Self> {
         let Some(device) = descriptors.pop().map(Device::from_inherited) else {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "a FUSE session without a descriptor"));
         };
-        let (device, store) = if negotiated.flags.contains(InitFlags::HAS_RESEND) {
+        let store = if negotiated.flags.contains(InitFlags::HAS_RESEND) {
             crate::Notifier::new(&device).resend()?;
-            (device, None)
-        } else if let Some(memory) = descriptors.into_iter().find(is_memory) {
-            let store = RequestStore::inherit(memory, &device)?;
-            (device, Some(store))
+            None
         } else {
-            tracing::warn!(
-                "the previous worker did not store its requests; any that it left unanswered fail"
-            );
-            (device.try_clone()?, Some(RequestStore::new()?))
+            let missing =
+                || io::Error::new(io::ErrorKind::InvalidInput, "a FUSE session without its stored requests");
+            let memory = descriptors.into_iter().find(is_memory).ok_or_else(missing)?;
+            Some(RequestStore::inherit(memory, &device)?)
         };
         Ok(Self { transport: device.into(), negotiated, store })
     }

@@ -95,7 +95,7 @@ impl Start<'_> {
         let dlm = LockDlm::join(self.socket, LOCKSPACE)?;
         let fs = FileSystem::open_shared(self.device, &self.site.plan.options, Arc::clone(&dlm))?;
         if self.site.plan.has_restarts {
-            anyhow::ensure!(dlm.allow_resume(token, Arc::clone(&self.handover)).map_err(OpenError::from)?);
+            dlm.allow_resume(token, Arc::clone(&self.handover)).map_err(OpenError::from)?;
             fs.record_operations(self.supervisor.redo_log())?;
         }
         let kernel = Arc::new(Kernel::new(fs.root()?, self.site.plan.has_restarts));

@@ -75,7 +75,7 @@ impl Supervised {
         let fs =
             FileSystem::open_shared(Box::new(disk.clone()), &Options::default(), Arc::clone(&dlm)).unwrap();
         let (store, log) = (Arc::new(Store::default()), RedoLog::new().unwrap());
-        assert!(dlm.allow_resume(TOKEN, Arc::clone(&store) as _).unwrap());
+        dlm.allow_resume(TOKEN, Arc::clone(&store) as _).unwrap();
         let redo = log.as_fd().try_clone_to_owned().unwrap();
         fs.record_operations(log).unwrap();
         let node = Node { root: fs.root().unwrap(), fs };

@@ -1,8 +1,7 @@
 //! Pauses a volume's mounts while its bricks change.
 //!
 //! A running mount would see a brick stop before it has the volfile without that brick. It would also go on writing to
-//! the old bricks alone, unrecorded, while self-heal already fills a new one. GlusterFS's mounts, and those of release
-//! 0.2.0 and earlier, cannot pause.
+//! the old bricks alone, unrecorded, while self-heal already fills a new one. GlusterFS's mounts cannot pause.
 
 use super::BrickChanges;
 use crate::glusterd::peers::PeerRequest;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use gluster_api::{Refusal, Volume};
 use gluster_conf::options;
-use gluster_engine::pool::Pool;
 use uuid::Uuid;
 
 use super::OptionChanges;
@@ -16,16 +15,7 @@ const TRASH: &str = "features.trash";
 impl OptionChanges {
     /// Checks one option of `volume set`. Each brick renames its trash directory when it learns the new name, so
     /// all of them must be running and have that name free.
-    pub(super) fn check_trash_option(
-        &self,
-        pool: &Pool,
-        volume: &Volume,
-        key: &str,
-        value: &str,
-    ) -> Result<(), Refusal> {
-        if key == TRASH && options::boolean(value) == Some(true) && self.consensus.is_member() {
-            return self.proposer.require_current_release(pool, "trash can be enabled");
-        }
+    pub(super) fn check_trash_option(&self, volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> {
         if key != "features.trash-dir" {
             return Ok(());
         }

@@ -43,6 +43,11 @@ fn malformed_reply() -> io::Error {
     protocol_error("the peer's reply is malformed")
 }
 
+/// Whether the server has closed the connection, which is how it treats a request that it does not know.
+pub fn is_closed(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
+}
+
 /// Repeats `attempt` while the server asks for a new connection.
 fn until_executed<T>(attempt: impl FnMut(usize) -> io::Result<Option<T>>) -> io::Result<T> {
     let executed = (0..ATTEMPTS).map(attempt).find_map(Result::transpose);
@@ -92,6 +97,18 @@ impl PeerConnection {
 
     pub fn is_encrypted(&self) -> bool {
         self.channel.is_encrypted()
+    }
+
+    /// # Errors
+    /// `Unsupported` if the server closes the connection, as one of an obsolete release does.
+    pub fn require_supported_release(&mut self) -> io::Result<()> {
+        match self.request(&PeerRequest::IsAfterSecondRelease) {
+            Err(error) if is_closed(&error) => Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "it is stopping, or runs Lockstep 0.2.0 or earlier, which must be upgraded to 0.3.0 first",
+            )),
+            reply => reply.map(drop),
+        }
     }
 
     /// # Errors

@@ -1,4 +1,4 @@
-//! The calling side, opposite a server that answers as the first release does.
+//! The calling side, opposite a server that has no certificate.
 
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
