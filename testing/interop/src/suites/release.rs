@@ -1,10 +1,12 @@
-//! Tests this build against an earlier release: its stored state must open intact, servers are upgraded one
-//! by one under load, and old and new nodes, clients and tools must interoperate.
+//! Tests this build against an earlier release, whose stored state must open intact. From the previous release,
+//! servers are upgraded one by one under load, and old and new nodes, clients and tools must interoperate. Older
+//! releases must be refused.
 
 mod cluster;
 mod drbd;
 mod gfs2;
 mod gluster;
+mod obsolete;
 pub mod stored;
 mod version;
 mod writer;
@@ -36,7 +38,6 @@ const NEEDS: &[Need] = &[
 /// any.
 struct Release {
     old: PathBuf,
-    version: Version,
     current: PathBuf,
     fixtures: Option<PathBuf>,
 }
@@ -54,7 +55,7 @@ impl Release {
             "{} is the program under test, not an old one",
             old.display()
         );
-        Ok(Self { version: Version::of(&old)?, old, current, fixtures: selection.write_fixtures.clone() })
+        Ok(Self { old, current, fixtures: selection.write_fixtures.clone() })
     }
 
     fn stored(&self, kind: &stored::Kind) {
@@ -78,25 +79,37 @@ macro_rules! scenario {
     };
 }
 
-/// The scenarios of the release tests. In a `mixed` scenario, server `a` runs the version that comes first in
-/// the scenario's name. That server has the lowest node id, so it leads the cluster.
-const SCENARIOS: &[Scenario<Release>] = &[
+/// The scenarios for formats that every release has.
+const SINCE_0_1: &[Scenario<Release>] = &[
     scenario!("stored-drbd", |r| r.stored(&stored::DRBD)),
     scenario!("stored-gfs2", |r| r.stored(&stored::GFS2)),
     scenario!("stored-pool", |r| r.stored(&stored::POOL)),
     scenario!("stored-cluster", |r| r.stored(&stored::CLUSTER)),
+];
+
+/// The scenarios for the previous release. In a `mixed` scenario, server `a` runs the version that comes first in
+/// the scenario's name. That server has the lowest node id, so it leads the cluster.
+const PREVIOUS: &[Scenario<Release>] = &[
     scenario!("upgrade-mirror", |r| drbd::upgrade(&r.old, &r.current)),
-    scenario!("upgrade-cluster", |r| cluster::upgrade(&r.old, &r.current, r.version)),
-    scenario!("upgrade-shared-gfs2", |r| gfs2::upgrade(&r.old, &r.current, r.version)),
+    scenario!("upgrade-cluster", |r| cluster::upgrade(&r.old, &r.current)),
+    scenario!("upgrade-shared-gfs2", |r| gfs2::upgrade(&r.old, &r.current)),
     scenario!("upgrade-gluster", |r| gluster::upgrade(&r.old, &r.current)),
+    scenario!("upgrade-deferred-entries", |r| gluster::upgrade_with_deferred_entries(&r.old, &r.current)),
     scenario!("mixed-mirror-old-new", |r| drbd::mixed(&r.old, &r.current)),
     scenario!("mixed-mirror-new-old", |r| drbd::mixed(&r.current, &r.old)),
     scenario!("mixed-cluster-old-new", |r| cluster::mixed(&r.old, &r.current)),
     scenario!("mixed-cluster-new-old", |r| cluster::mixed(&r.current, &r.old)),
     scenario!("mixed-gfs2-old-new", |r| gfs2::mixed(&r.old, &r.current)),
     scenario!("mixed-gfs2-new-old", |r| gfs2::mixed(&r.current, &r.old)),
-    scenario!("mixed-gluster-old-new", |r| gluster::mixed(&r.old, &r.current, r.version)),
-    scenario!("mixed-gluster-new-old", |r| gluster::mixed(&r.current, &r.old, r.version)),
+    scenario!("mixed-gluster-old-new", |r| gluster::mixed(&r.old, &r.current)),
+    scenario!("mixed-gluster-new-old", |r| gluster::mixed(&r.current, &r.old)),
+];
+
+/// The scenarios for the releases before the previous one.
+const OBSOLETE: &[Scenario<Release>] = &[
+    scenario!("refused-upgrade", |r| obsolete::upgrade(&r.old, &r.current)),
+    scenario!("refused-cluster", |r| obsolete::cluster(&r.old, &r.current)),
+    scenario!("refused-pool", |r| obsolete::pool(&r.old, &r.current)),
 ];
 
 /// The scenarios for settings that only release 0.1.0 accepted.
@@ -125,10 +138,10 @@ const SINCE_0_3: &[Scenario<Release>] = &[
 /// Runs the selected scenarios and returns whether none failed.
 pub(super) fn run(selection: &Selection) -> anyhow::Result<bool> {
     let tables = match selection.old.as_deref().map(Version::of).transpose()? {
-        Some(Version::V0_1) => vec![SCENARIOS, ONLY_0_1],
-        Some(Version::V0_2) => vec![SCENARIOS, SINCE_0_2],
-        Some(Version::V0_3) => vec![SCENARIOS, SINCE_0_2, SINCE_0_3],
-        None => vec![SCENARIOS, ONLY_0_1, SINCE_0_2, SINCE_0_3],
+        Some(Version::V0_1) => vec![SINCE_0_1, ONLY_0_1, OBSOLETE],
+        Some(Version::V0_2) => vec![SINCE_0_1, SINCE_0_2, OBSOLETE],
+        Some(Version::V0_3) => vec![SINCE_0_1, SINCE_0_2, SINCE_0_3, PREVIOUS],
+        None => vec![SINCE_0_1, ONLY_0_1, SINCE_0_2, SINCE_0_3, PREVIOUS, OBSOLETE],
     };
     scenario::run(tables.into_iter().flatten(), selection, || Release::new(selection))
 }

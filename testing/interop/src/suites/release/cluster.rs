@@ -5,7 +5,6 @@ use std::path::Path;
 use testing_lab::cluster::{self, Witness};
 
 use super::drbd::{self, PAIR};
-use super::version::Version;
 use super::writer::{self, Acknowledged};
 use crate::site::{Init, OTHER, Server, Site};
 
@@ -105,22 +104,14 @@ fn assert_healthy(site: &Site, active: Server<'_>) {
 
 /// Tests a rolling upgrade of a cluster. Each node is upgraded and rebooted while it runs the service, and
 /// the witness is restarted in between.
-pub fn upgrade(old: &Path, current: &Path, version: Version) {
+pub fn upgrade(old: &Path, current: &Path) {
     let site = Site::boot(SERVERS, Init::Systemd);
     let [a, b, w] = ["a", "b", "w"].map(|name| site.server(name));
     site.install(old);
     set_up(&site);
     let upgrade = |node: Server<'_>, peer: Server<'_>| {
         node.install(current);
-        match version {
-            Version::V0_1 => node.prints(3, "lockstep upgrade", &["not upgraded: DRBD daemon"]),
-            Version::V0_2 => drbd::upgrade_under_supervisors(node, 3, &["DRBD daemon"]),
-            Version::V0_3 => drbd::upgrade_under_supervisors(node, 0, &["DRBD daemon", "cluster daemon"]),
-        }
-        if version != Version::V0_3 {
-            node.prints(3, "lockstep upgrade", &["not upgraded: cluster daemon"]);
-        }
-        // The old daemons now run under the new units, and get their commands from the new tools.
+        drbd::upgrade_under_supervisors(node, 0, &["DRBD daemon", "cluster daemon"]);
         assert_healthy(&site, node);
         node.reboot();
         writer::progresses(peer, DATA);

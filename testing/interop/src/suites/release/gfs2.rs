@@ -4,7 +4,6 @@ use std::path::Path;
 
 use super::cluster::{self, SERVERS};
 use super::drbd::{self, PAIR};
-use super::version::Version;
 use super::writer::{self, Acknowledged};
 use crate::site::{Init, OTHER, Server, Site};
 
@@ -76,33 +75,16 @@ fn unmount_and_check(nodes: [Server<'_>; 2]) {
 
 /// Tests a rolling upgrade of GFS2: upgrades and reboots each node in turn while both write. Each gets a
 /// certificate, so the first must fall back to the old peer's protocols.
-pub fn upgrade(old: &Path, current: &Path, version: Version) {
+pub fn upgrade(old: &Path, current: &Path) {
     let site = Site::boot(SERVERS, Init::Systemd);
     let (a, b) = (site.server("a"), site.server("b"));
     site.install(old);
     set_up(&site);
     for (node, peer) in [(b, a), (a, b)] {
         node.install(current);
-        let obstacle = match version {
-            Version::V0_1 => {
-                let kept = ["not upgraded: DRBD daemon", "not upgraded: GFS2 on /dev/drbd0"];
-                node.prints(3, "lockstep upgrade", &kept);
-                "cluster lab: its daemon runs a release without TLS"
-            }
-            Version::V0_2 => {
-                replace_workers(&site, [node, peer], 3);
-                "mirror r0/0: no TLS"
-            }
-            Version::V0_3 => {
-                replace_workers(&site, [node, peer], 0);
-                "mirror r0/0: no TLS"
-            }
-        };
-        if version != Version::V0_3 {
-            node.prints(3, "lockstep upgrade", &["not upgraded: cluster daemon"]);
-        }
+        replace_workers(&site, [node, peer]);
         node.install_certificate(b);
-        node.prints(1, "lockstep tls require 2>&1", &[obstacle]);
+        node.prints(1, "lockstep tls require 2>&1", &["mirror r0/0: no TLS"]);
         assert_shared([a, b]);
         // drbd.service takes the resource down at shutdown; this one was brought up by hand.
         node.run("systemctl start drbd");
@@ -120,12 +102,12 @@ pub fn upgrade(old: &Path, current: &Path, version: Version) {
 }
 
 /// Upgrades the DRBD and GFS2 workers of the first node, which must take over the old ones' devices, open files
-/// and locks. `lockstep upgrade` must exit with `status`.
-fn replace_workers(site: &Site, [node, peer]: [Server<'_>; 2], status: i32) {
+/// and locks.
+fn replace_workers(site: &Site, [node, peer]: [Server<'_>; 2]) {
     let lock = format!("{SHARED}/lock-of-{}", node.name());
     node.run(&format!("systemd-run flock {lock} sh -c 'touch /run/locked; sleep 1d'"));
     node.wait("test -e /run/locked");
-    drbd::upgrade_under_supervisors(node, status, &["DRBD daemon", "GFS2 on /dev/drbd0"]);
+    drbd::upgrade_under_supervisors(node, 0, &["DRBD daemon", "GFS2 on /dev/drbd0"]);
     drbd::await_sync(site);
     assert_shared([node, peer]);
     peer.expect(1, &format!("flock --nonblock {lock} true"));

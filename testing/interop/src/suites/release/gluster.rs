@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use super::drbd::upgrade_under_supervisors;
-use super::version::Version;
 use super::writer::{self, Acknowledged};
 use crate::site::{Init, OTHER, Server, Site};
 
@@ -110,9 +109,36 @@ pub fn upgrade(old: &Path, current: &Path) {
     assert_nothing_lost(&site);
 }
 
+/// Tests that an upgrade keeps the files that a mount with `defer-entries` has created while its brick stalls. The
+/// stall outlasts the time that the old worker allows itself for its exit.
+pub fn upgrade_with_deferred_entries(old: &Path, current: &Path) {
+    let site = Site::boot(SERVERS, Init::Tiny);
+    let a = site.server("a");
+    site.install(old);
+    site.all("mkdir /bricks; glusterd");
+    change(&site, a, &format!("gluster peer probe b; gluster peer probe c; {CREATE}"));
+    a.run("gluster volume start data");
+    await_bricks(a, "data", 3);
+    a.run(&format!("mkdir {DATA}; mount -t glusterfs -o defer-entries a:/data {DATA}"));
+    a.install(current);
+    let signal_bricks = |name: &str| site.all(&format!("pkill -{name} -f '[g]lusterfsd'"));
+    a.run(&format!("mkdir {DATA}/tree; cd {DATA}/tree; for i in {{1..64}}; do echo $i > early-$i; done"));
+    signal_bricks("STOP");
+    a.run(&format!(
+        "cd {DATA}/tree; timeout 2 bash -c 'for i in {{1..16}}; do echo $i > late-$i; done'; cd /
+        test ! -e {BRICK}/tree/late-1
+        setsid sh -c 'lockstep mount.glusterfs --upgrade {DATA}; echo $? > /run/upgraded' < /dev/null > /dev/null 2>&1 &
+        sleep 7"
+    ));
+    signal_bricks("CONT");
+    a.wait_for("cat /run/upgraded", &["0"]);
+    site.all(&format!("cd {BRICK}/tree; for i in {{1..16}}; do test \"$(< late-$i)\" = $i; done"));
+    a.expect(1, "grep -rF 'has deferred' /var/log/glusterfs");
+}
+
 /// Tests a GlusterFS pool with two Lockstep versions. Server `a` runs `first`, and founds and leads the pool.
 /// Servers `b` and `c` run `second`.
-pub fn mixed(first: &Path, second: &Path, old: Version) {
+pub fn mixed(first: &Path, second: &Path) {
     let site = Site::boot(SERVERS, Init::Tiny);
     let [a, b, c] = ["a", "b", "c"].map(|name| site.server(name));
     a.install(first);
@@ -134,10 +160,7 @@ pub fn mixed(first: &Path, second: &Path, old: Version) {
     b.wait_for("gluster volume status data clients", &["a:/bricks/data"]);
 
     change_options(&site);
-    match old {
-        Version::V0_1 => refuse_what_one_release_lacks(&site),
-        Version::V0_2 | Version::V0_3 => share_dispersed_and_sharded_files(&site),
-    }
+    share_dispersed_and_sharded_files(&site);
     rebalance(&site);
     replace_brick(&site);
 
@@ -170,24 +193,6 @@ fn change_options(site: &Site) {
             assert_agreement(site, server);
         }
         change(site, server, "gluster volume reset spare");
-    }
-}
-
-/// Tests that no server of a mixed pool accepts a change that the earlier release would misread.
-fn refuse_what_one_release_lacks(site: &Site) {
-    for (name, tool) in [("a", ""), ("a", OTHER), ("b", "")] {
-        let server = site.server(name);
-        for command in
-            ["create coded disperse 3 {a,b,c}:/bricks/coded force", "set all cluster.op-version 110000"]
-        {
-            assert_eq!(
-                server.attempt(&format!("{tool} gluster volume {command}")).status,
-                Some(1),
-                "{command}"
-            );
-        }
-        server.prints(0, &format!("{tool} gluster volume get all cluster.op-version"), &["100000"]);
-        assert_agreement(site, server);
     }
 }
 
