@@ -70,7 +70,6 @@ use crate::heal_progress::CrawlProgress;
 use crate::heal_queue::HealQueue;
 use crate::healer_client::HealerClient;
 use crate::{Errno, RawReply, Result, TranslatorState, Transport};
-use transaction::Transaction;
 
 pub(crate) use entries::REMOVED_DIRECTORY;
 
@@ -93,50 +92,6 @@ pub(crate) struct DisperseSet {
     background: HealQueue,
     /// Off for the daemons, and for `heal info`, which must not change what it reports.
     heals_on_lookup: AtomicBool,
-}
-
-jobs! {
-    DisperseSet as set: DisperseSet;
-    /// Takes and releases INODELK and ENTRYLK locks across the bricks.
-    locker: Locker,
-}
-
-jobs! {
-    DisperseSet as set: Arc<DisperseSet>;
-    /// Serves LOOKUP and STAT.
-    lookups: Lookups,
-    /// Serves the requests that read or change an inode's mode, owner and xattrs.
-    metadata: MetadataOps,
-    /// Creates, removes and renames the entries of directories.
-    entry_ops: EntryOps,
-    /// Serves the requests that read, write or resize a file.
-    io: FileIo,
-    /// Opens, reopens and closes files on the bricks.
-    pub(crate) descriptors: Descriptors,
-    /// Holds applications' locks on every brick that has the file open.
-    posix_locks: PosixLocks,
-    /// Lists and flushes directories.
-    lister: Lister,
-    /// Heals single inodes.
-    pub(crate) healer: Healer,
-    /// Makes the bricks agree on the entries of directories.
-    pub(crate) names: NameHeal,
-    /// Walks a brick's index or tree, for the self-heal daemon and for `heal info`.
-    pub(crate) crawler: Crawler,
-}
-
-jobs! {
-    Transaction as transaction: Transaction;
-    /// Fetches and decodes the stripes of a locked file.
-    reader: StripeReader { set: &'a DisperseSet },
-    /// Encodes and writes the stripes of a locked file, and changes its size.
-    writer: StripeWriter { set: &'a DisperseSet },
-    /// Rewrites the fragments of a locked file that the other bricks prove wrong.
-    repairer: StripeRepair { set: &'a DisperseSet },
-    /// Finishes or undoes what an interrupted transaction has left on some bricks only.
-    recovery: Recovery { set: &'a DisperseSet },
-    /// Compares and copies the metadata of a locked inode.
-    metadata: MetadataRepair { set: &'a DisperseSet },
 }
 
 impl DisperseSet {
@@ -239,47 +194,47 @@ impl DisperseSet {
         payload: &'a write::WriteData,
     ) -> BoxFuture<'a, Result<RawReply>> {
         match request {
-            Request::Lookup(lookup) => Box::pin(self.lookups().lookup(caller, lookup)),
-            Request::Stat(stat) => Box::pin(self.lookups().stat(caller, stat.gfid, &stat.xdata)),
-            Request::FStat(stat) => Box::pin(self.lookups().stat(caller, stat.gfid, &stat.xdata)),
-            Request::GetXattr(get) => Box::pin(self.metadata().get_xattr(caller, get)),
-            Request::ReadLink(link) => Box::pin(self.metadata().read_metadata(caller, link.gfid, request)),
-            Request::Access(access) => Box::pin(self.metadata().read_metadata(caller, access.gfid, request)),
+            Request::Lookup(lookup) => Box::pin(self.lookup(caller, lookup)),
+            Request::Stat(stat) => Box::pin(self.stat(caller, stat.gfid, &stat.xdata)),
+            Request::FStat(stat) => Box::pin(self.stat(caller, stat.gfid, &stat.xdata)),
+            Request::GetXattr(get) => Box::pin(self.get_xattr(caller, get)),
+            Request::ReadLink(link) => Box::pin(self.read_metadata(caller, link.gfid, request)),
+            Request::Access(access) => Box::pin(self.read_metadata(caller, access.gfid, request)),
             Request::SetAttr(_)
             | Request::FSetAttr(_)
             | Request::SetXattr(_)
             | Request::RemoveXattr(_)
             | Request::XattrOp(_)
-            | Request::FXattrOp(_) => Box::pin(self.metadata().change_metadata(caller, request)),
-            Request::Create(create) => Box::pin(self.entry_ops().create(caller, create)),
+            | Request::FXattrOp(_) => Box::pin(self.change_metadata(caller, request)),
+            Request::Create(create) => Box::pin(self.create(caller, create)),
             Request::MkNod(_)
             | Request::MkDir(_)
             | Request::SymLink(_)
             | Request::Link(_)
             | Request::Rename(_)
             | Request::Unlink(_)
-            | Request::RmDir(_) => Box::pin(self.entry_ops().change_entries(caller, request)),
-            Request::Open(open) => Box::pin(self.descriptors().open(caller, open)),
-            Request::Release(release) => Box::pin(self.descriptors().release(release.gfid, release.fd)),
-            Request::Read(read) => Box::pin(self.io().read(caller, read)),
-            Request::Seek(seek) => Box::pin(self.io().seek(seek)),
-            Request::Write(write) => Box::pin(self.io().write(caller, write, payload)),
-            Request::Fsync(fsync) => Box::pin(self.io().fsync(fsync)),
-            Request::Truncate(to) => Box::pin(self.io().truncate(caller, to.gfid, None, to.offset)),
-            Request::FTruncate(to) => Box::pin(self.io().truncate(caller, to.gfid, Some(to.fd), to.offset)),
-            Request::Fallocate(fallocate) => Box::pin(self.io().fallocate(caller, fallocate)),
-            Request::Discard(discard) => Box::pin(self.io().discard(caller, discard)),
-            Request::ZeroFill(fill) => Box::pin(self.io().zero_fill(caller, fill)),
-            Request::OpenDir(open) => Box::pin(async { Ok(self.lister().open_directory(open.gfid)) }),
-            Request::ReadDirP(read) => Box::pin(self.lister().read_directory(caller, read)),
-            Request::FsyncDir(fsync) => Box::pin(self.lister().sync_directory(fsync.gfid)),
-            Request::ReleaseDir(release) => Box::pin(async { self.lister().release_directory(release.fd) }),
+            | Request::RmDir(_) => Box::pin(self.change_entries(caller, request)),
+            Request::Open(open) => Box::pin(self.open(caller, open)),
+            Request::Release(release) => Box::pin(self.release(release.gfid, release.fd)),
+            Request::Read(read) => Box::pin(self.read(caller, read)),
+            Request::Seek(seek) => Box::pin(self.seek(seek)),
+            Request::Write(write) => Box::pin(self.write(caller, write, payload)),
+            Request::Fsync(fsync) => Box::pin(self.fsync(fsync)),
+            Request::Truncate(to) => Box::pin(self.truncate(caller, to.gfid, None, to.offset)),
+            Request::FTruncate(to) => Box::pin(self.truncate(caller, to.gfid, Some(to.fd), to.offset)),
+            Request::Fallocate(fallocate) => Box::pin(self.fallocate(caller, fallocate)),
+            Request::Discard(discard) => Box::pin(self.discard(caller, discard)),
+            Request::ZeroFill(fill) => Box::pin(self.zero_fill(caller, fill)),
+            Request::OpenDir(open) => Box::pin(async { Ok(self.open_directory(open.gfid)) }),
+            Request::ReadDirP(read) => Box::pin(self.read_directory(caller, read)),
+            Request::FsyncDir(fsync) => Box::pin(self.sync_directory(fsync.gfid)),
+            Request::ReleaseDir(release) => Box::pin(async { self.release_directory(release.fd) }),
             Request::InodeLk(_) | Request::FInodeLk(_) | Request::EntryLk(_) => {
-                Box::pin(self.locker().forward_lock(caller, request))
+                Box::pin(self.forward_lock(caller, request))
             }
-            Request::Lk(lock) => Box::pin(self.posix_locks().posix_lock(caller, lock)),
-            Request::Flush(flush) => Box::pin(self.posix_locks().flush(caller, flush)),
-            Request::FGetXattr(get) => Box::pin(self.posix_locks().interrupt_lock(caller, get)),
+            Request::Lk(lock) => Box::pin(self.posix_lock(caller, lock)),
+            Request::Flush(flush) => Box::pin(self.flush(caller, flush)),
+            Request::FGetXattr(get) => Box::pin(self.interrupt_lock(caller, get)),
             Request::StatFs(_) => Box::pin(self.statfs(caller, request)),
             // DHT sends none of the others.
             _ => Box::pin(async { Err(Errno::OPNOTSUPP) }),

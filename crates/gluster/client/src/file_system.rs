@@ -53,7 +53,7 @@ impl FileSystem {
         let spawner = &resources.spawner;
         let shard = |options| Arc::new(Sharding::new(Arc::clone(&volume), options, spawner.clone()));
         let sharding = graph.shard.clone().map(shard);
-        volume.healer().enable_background_heals();
+        volume.enable_background_heals();
         let gate =
             Gate::new(Layers::new(Arc::clone(&volume), sharding.clone()), graph.writes_behind, resources);
         let quick_read = (graph.prefetches_files && !graph.is_sharded())
@@ -111,17 +111,17 @@ impl FileSystem {
 
     /// Finds an inode by gfid. Fails with ESTALE if it does not exist.
     pub async fn resolve(&self, gfid: Gfid) -> Result<Arc<Inode>> {
-        self.volume.resolver().resolve(gfid).await
+        self.volume.resolve(gfid).await
     }
 
     /// Like [`Self::resolve`], by a part of the gfid, and only for an inode that has a name below `top` on Lockstep's bricks.
     pub async fn resolve_short_id(&self, id: u64, top: Gfid) -> Result<Arc<Inode>> {
-        let inode = self.volume.resolver().resolve_short_id(id).await?;
-        self.volume.resolver().confirm_below(inode.gfid, top).await.map(|()| inode)
+        let inode = self.volume.resolve_short_id(id).await?;
+        self.volume.confirm_below(inode.gfid, top).await.map(|()| inode)
     }
 
     pub async fn parent(&self, directory: Gfid) -> Result<Arc<Inode>> {
-        self.volume.resolver().parent(directory).await
+        self.volume.parent(directory).await
     }
 
     /// The volume's capacity and free space, or those of the quota on the directory `inode`.
@@ -130,26 +130,26 @@ impl FileSystem {
     }
 
     pub async fn read_link(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>> {
-        self.volume.reader().read_link(caller, inode).await
+        self.volume.read_link(caller, inode).await
     }
 
     /// Heals an inode's fragments, and says which bricks are good. Fails with ENODATA unless the volume is dispersed.
     pub async fn heal_fragments(&self, inode: &Inode) -> Result<String> {
         self.gate.drain(inode.gfid).await;
-        self.volume.healer().heal_fragments(inode).await
+        self.volume.heal_fragments(inode).await
     }
 
     /// Stores the times of an inode from before `features.ctime` on its bricks, so that they agree afterwards.
     pub async fn store_times(&self, inode: &Inode, found: &Iatt) -> Result<()> {
         let _exclusion = self.gate.exclude(inode.gfid).await;
-        self.volume.metadata().store_times(inode, found).await
+        self.volume.store_times(inode, found).await
     }
 
     pub async fn open(&self, caller: &Caller<'_>, file: Arc<Inode>, flags: OpenFlags) -> Result<Arc<Handle>> {
         let _exclusion = self.gate.exclude(file.gfid).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.open(caller, file, flags)).await,
-            None => self.volume.descriptors().open(caller, file, flags).await,
+            None => self.volume.open(caller, file, flags).await,
         }
     }
 
@@ -157,7 +157,7 @@ impl FileSystem {
         self.gate.drain(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.attributes()).await,
-            None => self.volume.metadata().attributes(caller, inode).await,
+            None => self.volume.attributes(caller, inode).await,
         }
     }
 
@@ -183,7 +183,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(inode.gfid).await;
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.set_attributes(caller, changes)).await,
-            None => self.volume.metadata().set_attributes(caller, inode, changes).await,
+            None => self.volume.set_attributes(caller, inode, changes).await,
         }
     }
 
@@ -203,7 +203,7 @@ impl FileSystem {
         }
         match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.read(caller, offset, size)).await,
-            None => self.volume.reader().read(caller, handle.target(), offset, size).await,
+            None => self.volume.read(caller, handle.target(), offset, size).await,
         }
     }
 
@@ -218,7 +218,7 @@ impl FileSystem {
         self.gate.drain(handle.inode.gfid).await;
         match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.seek(caller, offset, finds_hole)).await,
-            None => self.volume.reader().seek(caller, handle.target(), offset, finds_hole).await,
+            None => self.volume.seek(caller, handle.target(), offset, finds_hole).await,
         }
     }
 
@@ -227,7 +227,7 @@ impl FileSystem {
         handle.writer.release();
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.release(handle)).await,
-            None => self.volume.descriptors().release(handle).await,
+            None => self.volume.release(handle).await,
         }
     }
 
@@ -241,10 +241,10 @@ impl FileSystem {
         // A buffered write may remove capabilities, but adds no xattr. The kernel asks for the
         // capabilities before writes, and must not wait if there are none.
         if self.gate.is_buffered(&inode.gfid) {
-            Box::pin(self.volume.metadata().xattrs(caller, inode, name)).await?;
+            Box::pin(self.volume.xattrs(caller, inode, name)).await?;
             self.gate.drain(inode.gfid).await;
         }
-        self.volume.metadata().xattrs(caller, inode, name).await
+        self.volume.xattrs(caller, inode, name).await
     }
 
     /// Sets an xattr, or removes it if `value` is `None`.
@@ -264,15 +264,15 @@ impl FileSystem {
             // The bricks would not delete the shards of the files.
             return match self.sharding {
                 Some(_) => Err(Errno::OPNOTSUPP),
-                None => Box::pin(self.volume.remover().remove_tree(caller, inode)).await,
+                None => Box::pin(self.volume.remove_tree(caller, inode)).await,
             };
         }
-        self.volume.metadata().set_xattr(caller, inode, name, value, flags).await
+        self.volume.set_xattr(caller, inode, name, value, flags).await
     }
 
     pub fn open_dir(&self, directory: Arc<Inode>) -> Result<DirStream> {
         let has_shards = self.sharding.is_some() && directory.gfid == ROOT;
-        let listing = self.volume.lister().open(directory)?;
+        let listing = self.volume.open_directory(directory)?;
         Ok(if has_shards { listing.hiding(SHARD_DIRECTORY.name) } else { listing })
     }
 
@@ -294,11 +294,11 @@ impl FileSystem {
             }
             take(number, entry)
         };
-        self.volume.lister().read(caller, listing, number, note).await
+        self.volume.read_directory(caller, listing, number, note).await
     }
 
     pub async fn close_dir(&self, listing: &DirStream) {
-        self.volume.lister().close(listing).await;
+        self.volume.close_directory(listing).await;
     }
 
     /// The inode and attributes of a listed entry, if they can be trusted without a lookup.

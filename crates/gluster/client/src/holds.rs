@@ -75,9 +75,9 @@ impl Holds {
         let root = &Caller::default();
         let mut hold = Hold { inode: HeldInode { attributes: attributes.clone(), target: None }, file: None };
         if inode.kind == FILE {
-            hold.file = Some(self.volume.descriptors().open(root, Arc::clone(inode), O_RDONLY).await?);
+            hold.file = Some(self.volume.open(root, Arc::clone(inode), O_RDONLY).await?);
         } else if inode.kind == SYMBOLIC_LINK {
-            hold.inode.target = Some(self.volume.reader().read_link(root, inode).await?);
+            hold.inode.target = Some(self.volume.read_link(root, inode).await?);
         }
         let ended = self.insert(inode.gfid, hold);
         self.release(ended).await;
@@ -140,7 +140,7 @@ impl Holds {
 
     async fn release(&self, holds: Vec<Hold>) {
         for file in holds.into_iter().filter_map(|hold| hold.file) {
-            self.volume.descriptors().release(&file).await;
+            self.volume.release(&file).await;
         }
     }
 }

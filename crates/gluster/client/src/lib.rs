@@ -13,28 +13,6 @@
 
 #![forbid(unsafe_code)]
 
-/// Defines the jobs of a type. A job borrows its owner, whose accessor creates it, and offers other jobs only its
-/// non-private methods. A field in braces holds the result of the owner's method of that name.
-macro_rules! jobs {
-    (
-        $owner:ident as $field:ident: $borrowed:ty;
-        $($(#[$doc:meta])* $visibility:vis $accessor:ident: $job:ident $({ $part:ident: $type:ty })?,)*
-    ) => {
-        $($(#[$doc])*
-        #[derive(Clone, Copy)]
-        $visibility struct $job<'a> {
-            $field: &'a $borrowed,
-            $($part: $type,)?
-        })*
-
-        impl $owner {
-            $($visibility fn $accessor(self: &$borrowed) -> $job<'_> {
-                $job { $field: self, $($part: self.$part(),)? }
-            })*
-        }
-    };
-}
-
 mod admission;
 mod brick_set;
 mod buffer_store;
@@ -94,8 +72,7 @@ pub use state::TranslatorState;
 pub use transport::{Task, Transport};
 pub use volume::rebalance::{RebalancePlan, RebalanceProgress};
 pub use volume::{
-    Allocation, BrickPosition, Descriptors, DirEntry, DirStream, DirectoryQuota, Exclusion, FileName, Healer,
-    Health, HolderRecord, Quota, QuotaCrawl, ReadBytes, Rebalancer, SetAttributes, SplitBrainAdmin, Standing,
-    Volume, WriteDelegations,
+    Allocation, BrickPosition, DirEntry, DirStream, DirectoryQuota, Exclusion, FileName, Health,
+    HolderRecord, QuotaCrawl, ReadBytes, SetAttributes, SplitBrainAdmin, Standing, Volume, WriteDelegations,
 };
 pub use write_behind::file_to_reclaim;

@@ -131,8 +131,7 @@ impl QuickRead {
         let volume = Arc::clone(&self.volume);
         self.spawner.spawn(async move || {
             // The application's own read reports any error.
-            if let Ok(read) =
-                volume.reader().read(&Caller::default(), (&inode, None), 0, FILE_BYTES_MAX + 1).await
+            if let Ok(read) = volume.read(&Caller::default(), (&inode, None), 0, FILE_BYTES_MAX + 1).await
                 && read.bytes().len() <= FILE_BYTES_MAX as usize
             {
                 let _ = sender.send(Arc::new(read));

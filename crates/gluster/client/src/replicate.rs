@@ -48,7 +48,7 @@ pub(crate) use transaction::Transaction;
 /// transactions; with a single brick, changes need no locks or changelogs.
 ///
 /// Bricks are addressed by replica index, their position in the set. `changelog.rs` states the invariants
-/// that transactions maintain. Each job, such as [`Locker`], is a type that borrows the set.
+/// that transactions maintain. Each file below `replicate/` has the methods of one subject.
 pub(crate) struct Replicate {
     /// The position of this replica set among the volume's DHT subvolumes.
     index: usize,
@@ -84,22 +84,6 @@ struct Brick {
     number: usize,
     /// The name of the changelog xattr that counts this brick's pending changes.
     pending_key: String,
-}
-
-jobs! {
-    Replicate as set: Replicate;
-    /// Takes and releases INODELK and ENTRYLK locks across the bricks.
-    pub(crate) locker: Locker,
-    /// Looks up names and inodes, and reconciles replies that disagree.
-    pub(crate) lookups: Lookups,
-    /// Sends a request to one brick with a good copy.
-    pub(crate) reader: Reader,
-    /// Runs entry and metadata transactions.
-    pub(crate) transactor: Transactor,
-    /// Consults and updates the thin arbiter. Does nothing for a set without one.
-    pub(crate) arbitration: Arbitration,
-    /// Answers questions from the leases and caches of all bricks' sessions.
-    pub(crate) leases: Leases,
 }
 
 impl Replicate {

@@ -173,12 +173,12 @@ impl Subvolume {
 
     /// Whether no connected member lacks leases.
     pub fn has_leases(&self) -> bool {
-        self.replicas().map_or_else(|| !self.is_connected(), |set| set.leases().has_leases())
+        self.replicas().map_or_else(|| !self.is_connected(), |set| set.has_leases())
     }
 
     /// Whether leases prove that the inode has not changed after `since`.
     pub fn is_unchanged_since(&self, gfid: &Gfid, since: LogicalTime) -> bool {
-        self.replicas().is_some_and(|set| set.leases().is_unchanged_since(gfid, since))
+        self.replicas().is_some_and(|set| set.is_unchanged_since(gfid, since))
     }
 
     /// A single brick takes no locks for its changes.

@@ -102,7 +102,7 @@ const DEPTH_MAX: usize = 2048;
 const DIRECTORY_BYTES: u64 = 4096;
 const DIRECTORY_BLOCKS: u64 = 8;
 
-/// A client's view of one volume: the state that the jobs of distribution share. Their operations fail with the bricks'
+/// A client's view of one volume. Each file below `volume/` has the methods of one subject. They fail with the bricks'
 /// error, or with ENOTCONN without quorum.
 ///
 /// A volume is built from one [`Graph`] and never changes its topology; a new volfile means a new `Volume`. A
@@ -155,9 +155,9 @@ impl Volume {
     /// On the volume's first mount this also writes the root's layout.
     pub(crate) async fn root(&self, caller: &Caller<'_>) -> Result<(Arc<Inode>, Iatt)> {
         for set in self.replica_sets() {
-            set.arbitration().prepare().await;
+            set.prepare_thin_arbiter().await;
         }
-        self.directories().lookup_gfid(caller, ROOT).await
+        self.lookup_directory_gfid(caller, ROOT).await
     }
 
     /// Adds the current time to the credentials, for the inode timestamps in the mask `changes`.
@@ -202,7 +202,7 @@ impl Volume {
         if let Some(layout) = directory.layout().filter(|layout| is_fresh && !can_fill_hole(layout)) {
             return Ok(layout);
         }
-        self.directories().lookup_gfid(caller, directory.gfid).await?;
+        self.lookup_directory_gfid(caller, directory.gfid).await?;
         directory.layout().ok_or(Errno::STALE)
     }
 
@@ -214,7 +214,7 @@ impl Volume {
         directory: &Inode,
         outdated: &Layout,
     ) -> Result<Arc<Layout>> {
-        Box::pin(self.directories().lookup_gfid(caller, directory.gfid)).await?;
+        Box::pin(self.lookup_directory_gfid(caller, directory.gfid)).await?;
         directory.layout().filter(|layout| **layout != *outdated).ok_or(Errno::IO)
     }
 
@@ -333,52 +333,7 @@ impl Volume {
     }
 }
 
-// The jobs that call other jobs, and so borrow the whole volume.
-jobs! {
-    Volume as volume: Volume;
-    /// Resolves names and gfids to inodes.
-    pub(crate) resolver: Resolver { subvolumes: &'a [Subvolume] },
-    /// Keeps the copies of a directory and its layout consistent across subvolumes.
-    pub(crate) directories: Directories { subvolumes: &'a [Subvolume] },
-    /// Creates, redirects and removes link files.
-    pub(crate) link_files: LinkFiles { subvolumes: &'a [Subvolume] },
-    /// Places and creates new names.
-    pub(crate) creator: Creator { subvolumes: &'a [Subvolume] },
-    /// Removes files, directories and trees.
-    pub(crate) remover: Remover { subvolumes: &'a [Subvolume] },
-    /// Renames across subvolumes, and finishes interrupted renames of directories.
-    pub(crate) renamer: Renamer { subvolumes: &'a [Subvolume] },
-    /// Reads directory streams.
-    pub(crate) lister: Lister { subvolumes: &'a [Subvolume] },
-    /// Reads and changes an inode's attributes and xattrs.
-    pub(crate) metadata: Metadata { subvolumes: &'a [Subvolume] },
-    /// Keeps an open file's descriptors valid on the bricks of its current subvolume.
-    pub descriptors: Descriptors { subvolumes: &'a [Subvolume] },
-    /// Reads a file's data.
-    pub(crate) reader: FileReader { subvolumes: &'a [Subvolume] },
-    /// Changes a file's data.
-    pub(crate) writer: FileWriter { subvolumes: &'a [Subvolume] },
-    /// Takes applications' locks.
-    pub(crate) posix_locks: PosixLocks { subvolumes: &'a [Subvolume] },
-    /// Lets a client's operations follow, wait for or recover the migration of a file.
-    pub(crate) migrations: Migrations { subvolumes: &'a [Subvolume] },
-    /// Fixes layouts and migrates files.
-    pub rebalancer: Rebalancer { subvolumes: &'a [Subvolume] },
-    /// Reads a volume's usage and sets its limits.
-    pub quota: Quota { subvolumes: &'a [Subvolume] },
-    /// Runs and inspects the self-heal of all subvolumes.
-    pub healer: Healer { subvolumes: &'a [Subvolume] },
-    /// Completes what a dead process had begun.
-    pub(crate) takeover: Takeover { subvolumes: &'a [Subvolume] },
-    /// Carries inodes and open files over from the previous graph.
-    pub(crate) graph_switch: GraphSwitch { subvolumes: &'a [Subvolume] },
-    /// Gives sharding its locks, counters and xattrs on a file.
-    pub(crate) layering: Layering { subvolumes: &'a [Subvolume] },
-    /// Finds what interrupted removals have left on single bricks.
-    pub(crate) orphans: Orphans { subvolumes: &'a [Subvolume] },
-}
-
-// The jobs that call no other.
+// These parts borrow only what they use.
 impl Volume {
     pub fn split_brain(&self) -> SplitBrainAdmin<'_> {
         SplitBrainAdmin { subvolumes: &self.subvolumes }

@@ -151,7 +151,7 @@ impl WriteBehind {
             && self.admission.may_write_behind(&file.gfid)
             && subvolume.delegations().is_uncontended(&file.gfid)
             // A delegation would hide a dirty mark from self-heal.
-            && subvolume.replicas().is_none_or(|set| set.leases().is_healthy(&file.gfid))
+            && subvolume.replicas().is_none_or(|set| set.is_healthy_under_lease(&file.gfid))
             && subvolume.delegations().request_delegation(file.gfid).await == Err(Errno::OPNOTSUPP)
         {
             *self.refused_until.lock() = now + REFUSAL_PAUSE;

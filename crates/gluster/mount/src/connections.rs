@@ -354,7 +354,7 @@ impl BrickConnections {
                     link.was_tried.store(true, Release);
                     tracing::info!("connected to {}", link.translator.name);
                     if let Some(volume) = self.volume() {
-                        self.spawn(Box::pin(async move { volume.descriptors().reopen().await }));
+                        self.spawn(Box::pin(async move { volume.reopen_files().await }));
                     }
                     observe::refresh();
                     let heartbeat = self.tunnel.get().map(|_| HEARTBEAT_INTERVAL);

@@ -184,7 +184,7 @@ fn run(arguments: &Arguments<'_>, volume: &Volume, bricks: &[Brick]) -> Result<(
         Operation::SourceBrick(brick, None) => resolve::all(volume, find(brick)?)?,
         Operation::CheckHealed => info::check_healed(volume, bricks)?,
         Operation::MarkEmpty(brick) => {
-            block_on(volume.healer().mark_empty(find(brick)?.position))
+            block_on(volume.mark_brick_empty(find(brick)?.position))
                 .map_err(|errno| Failure(errno, strerror(errno)))?;
         }
     }
@@ -224,7 +224,7 @@ fn connect(arguments: &Arguments<'_>) -> Result<(Arc<Volume>, Vec<Brick>), Failu
     let graph = volfile.graph();
     let connections = BrickConnections::new(name).map_err(|why| unusable(&why))?;
     let (volume, _) = volfile.build(&connections).map_err(|why| unusable(&why))?;
-    if block_on(volume.healer().bricks_of(None)).is_empty() {
+    if block_on(volume.bricks_of(None)).is_empty() {
         let message = format!("Volume {name} is not started (Or) All the bricks are not running.");
         return Err(Failure(Errno::NOTCONN, message));
     }

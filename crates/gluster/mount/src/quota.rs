@@ -111,7 +111,7 @@ fn run(arguments: &Arguments) -> Result<(), DaemonError> {
 fn crawl(volume: &Volume, number: usize, brick: &str, purpose: QuotaCrawl) {
     let mut pause = RETRY_PAUSES.0;
     loop {
-        match block_on(volume.quota().crawl(number, purpose)) {
+        match block_on(volume.crawl_quota(number, purpose)) {
             Ok(inodes) => return tracing::info!(brick, ?purpose, inodes, "quota crawl finished"),
             Err(errno) => tracing::warn!(brick, ?purpose, ?errno, "quota crawl failed, and is repeated"),
         }
@@ -130,7 +130,7 @@ fn figures(found: &DirectoryQuota, kind: LimitKind) -> QuotaFigures {
 
 fn answer(volume: &Volume, query: QuotaQuery) -> Result<Vec<QuotaRow>, Errno> {
     let until = Instant::now() + RELOAD_TIMEOUT;
-    while !block_on(volume.quota().is_counted()) {
+    while !block_on(volume.is_counted()) {
         if Instant::now() > until {
             return Err(Errno::AGAIN);
         }
@@ -139,11 +139,11 @@ fn answer(volume: &Volume, query: QuotaQuery) -> Result<Vec<QuotaRow>, Errno> {
     match query {
         QuotaQuery::SetLimit(kind, gfid, limit) => {
             let limit = limit.map(|(hard, soft_percent)| Limit { hard, soft_percent });
-            block_on(volume.quota().set_limit(gfid.into_bytes(), kind.xattr(), limit)).map(|()| Vec::new())
+            block_on(volume.set_quota_limit(gfid.into_bytes(), kind.xattr(), limit)).map(|()| Vec::new())
         }
         QuotaQuery::ByPath(kind, paths) => {
             let find = async |path: &str| {
-                volume.quota().directory(volume.quota().directory_at(&path_text::decode(path)).await?).await
+                volume.directory_quota(volume.directory_quota_at(&path_text::decode(path)).await?).await
             };
             let row = |path: String| {
                 let found = block_on(find(&path));
@@ -152,9 +152,9 @@ fn answer(volume: &Volume, query: QuotaQuery) -> Result<Vec<QuotaRow>, Errno> {
             Ok(paths.into_iter().map(row).collect())
         }
         QuotaQuery::ByGfid(kind, gfids) => {
-            let row = async |gfid: Uuid| match volume.quota().directory(gfid.into_bytes()).await {
+            let row = async |gfid: Uuid| match volume.directory_quota(gfid.into_bytes()).await {
                 Ok(found) if found.limit(kind.xattr()).is_some() => {
-                    let path = path_text::encode(&volume.quota().path(&found).await);
+                    let path = path_text::encode(&volume.quota_path(&found).await);
                     Some((path, Ok(figures(&found, kind))))
                 }
                 // A directory stays recorded after it has been deleted.

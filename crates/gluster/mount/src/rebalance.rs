@@ -149,7 +149,7 @@ fn run_with_retries(
 ) -> Result<TaskStatus, DaemonError> {
     let (mut attempts, mut logged) = (0, None);
     loop {
-        let errno = match block_on(volume.rebalancer().run(plan, progress)) {
+        let errno = match block_on(volume.rebalance(plan, progress)) {
             Ok(()) => return Ok(TaskStatus::Completed),
             // Only `glusterd` knows whether the rebalance is stopped for good.
             Err(Errno::INTR) => return Ok(TaskStatus::InProgress),

@@ -94,7 +94,7 @@ impl Runner {
                 let note = |entry: HealEntry| {
                     reported.extend((entry.status == HealStatus::Nameless).then(|| id(&entry.gfid)))
                 };
-                mount.distribution().healer().info(place, note).await.expect("all bricks are connected");
+                mount.distribution().heal_info(place, note).await.expect("all bricks are connected");
             }
             reported
         })
@@ -133,7 +133,7 @@ impl Runner {
             replica: brick % self.shape.replicas(),
         };
         let sweep = self.run_job(self.shape.healer(), "healing", async move |mount| {
-            mount.distribution().healer().heal(place, is_full).await
+            mount.distribution().heal_brick(place, is_full).await
         });
         self.world.lock().note(|| format!("== sweep of b{brick}, full {is_full}: {sweep:?}"));
         self.wait(20 * MS);

@@ -261,11 +261,11 @@ impl Runner {
                     self.start_jobs(client);
                 }
                 (Effect::Connected, Some(process)) => {
-                    process.start(async |mount| mount.distribution().descriptors().reopen().await)
+                    process.start(async |mount| mount.distribution().reopen_files().await)
                 }
-                (Effect::Migrated(gfid), Some(process)) => process.start(async move |mount| {
-                    mount.distribution().descriptors().follow_migration(gfid).await
-                }),
+                (Effect::Migrated(gfid), Some(process)) => {
+                    process.start(async move |mount| mount.distribution().follow_migration(gfid).await)
+                }
                 (Effect::Contended(gfid, domain), Some(process)) => {
                     process.mount.distribution().yield_lock(&gfid, &domain);
                 }
@@ -360,8 +360,7 @@ async fn heal_periodically(mount: &Mount) {
         // Failures are found again by the final checks.
         let _ = mount
             .distribution()
-            .healer()
-            .heal(BrickPosition { subvolume, replica }, mount.random(10) == 0)
+            .heal_brick(BrickPosition { subvolume, replica }, mount.random(10) == 0)
             .await;
     }
 }
@@ -378,12 +377,8 @@ pub async fn rebalance(mount: &Mount) -> Result<u64, Errno> {
     };
     let progress = RebalanceProgress::default();
     mount.world().is_rebalanced = false;
-    let failures = mount
-        .distribution()
-        .rebalancer()
-        .run(&plan, &progress)
-        .await
-        .map(|()| progress.failures.into_inner());
+    let failures =
+        mount.distribution().rebalance(&plan, &progress).await.map(|()| progress.failures.into_inner());
     mount.world().is_rebalanced = failures == Ok(0);
     failures
 }

@@ -279,7 +279,7 @@ impl Mount {
             ["heal", brick, ref full @ ..] => {
                 let (brick, replicas) = (number(brick), self.world().shape.replicas());
                 let place = BrickPosition { subvolume: brick / replicas, replica: brick % replicas };
-                let failures = self.distribution().healer().heal(place, !full.is_empty()).await?.failed;
+                let failures = self.distribution().heal_brick(place, !full.is_empty()).await?.failed;
                 if failures == 0 { Ok(()) } else { Err(Errno::AGAIN) }
             }
             ["List"] => self.list(&self.look_up_root().await?).await.map(drop),

@@ -9,8 +9,8 @@ use gluster_format::Gfid;
 use gluster_format::fop::{ANONYMOUS_FD, LockKind, Request};
 use gluster_format::rpc::Caller;
 
+use super::DisperseSet;
 use super::answers::Answers;
-use super::{DisperseSet, Locker};
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
@@ -80,44 +80,44 @@ impl BrickLock {
     }
 }
 
-impl Locker<'_> {
+impl DisperseSet {
     /// Locks a whole inode in `domain`, for a new owner with this `pid`.
     pub(super) async fn lock_inode(
-        self,
+        &self,
         gfid: Gfid,
         domain: &str,
         pid: i32,
         kind: LockKind,
         waits: bool,
     ) -> Result<BrickLock> {
-        let lock_owner = self.set.transport.new_lock_owner().to_be_bytes().to_vec().into();
+        let lock_owner = self.transport.new_lock_owner().to_be_bytes().to_vec().into();
         let owner = Caller { pid, lock_owner, ..Caller::default() };
         let id = LockId { gfid, domain: domain.into(), scope: Scope::Bytes(0, 0), owner };
-        self.lock(id, kind, waits).await
+        self.lock_bricks(id, kind, waits).await
     }
 
     /// Takes a lock on all connected bricks. Fails with EAGAIN if it is taken, unless the caller `waits`.
-    pub(super) async fn lock(self, id: LockId, kind: LockKind, waits: bool) -> Result<BrickLock> {
-        let (connected, target) = (self.set.snapshot(), self.set.target(id.gfid));
+    pub(super) async fn lock_bricks(&self, id: LockId, kind: LockKind, waits: bool) -> Result<BrickLock> {
+        let (connected, target) = (self.snapshot(), self.target(id.gfid));
         let ask = |bricks: BrickSet, step: LockStep| {
-            let request = |brick: usize| id.request(target.fd(self.set.numbers[brick]), step);
-            self.set.send(&connected, bricks, &id.owner, request)
+            let request = |brick: usize| id.request(target.fd(self.numbers[brick]), step);
+            self.send(&connected, bricks, &id.owner, request)
         };
-        let mut answers = ask(self.set.all(), LockStep::Try(kind)).await;
+        let mut answers = ask(self.all(), LockStep::Try(kind)).await;
         let had_to_wait = !answers.failed_with(Errno::AGAIN).is_empty();
         if had_to_wait {
             ask(answers.succeeded(), LockStep::Unlock).await;
             ensure(waits, Errno::AGAIN)?;
             // All clients wait for the bricks in the same order, so they cannot deadlock.
             answers = Answers::default();
-            for brick in self.set.all().iter() {
+            for brick in self.all().iter() {
                 answers.extend(ask(BrickSet::one(brick), LockStep::Wait(kind)).await);
             }
         }
         let granted = answers.succeeded().intersection(connected.still_connected());
-        if granted.len() < self.set.data_bricks() {
+        if granted.len() < self.data_bricks() {
             ask(granted, LockStep::Unlock).await;
-            let error = answers.error(self.set.redundancy() + 1);
+            let error = answers.error(self.redundancy() + 1);
             return Err(if answers.succeeded() == granted { error } else { Errno::NOTCONN });
         }
         let absent = answers.failed_with(Errno::NOENT).union(answers.failed_with(Errno::STALE));
@@ -125,26 +125,24 @@ impl Locker<'_> {
     }
 
     /// Sends the requests that release a lock. The result completes when the bricks have replied.
-    pub(super) fn unlock(self, lock: &BrickLock) -> impl Future<Output = ()> + Send + use<> {
-        let target = self.set.target(lock.id.gfid);
-        let request = |brick: usize| lock.id.request(target.fd(self.set.numbers[brick]), LockStep::Unlock);
-        let answers = self.set.send(&lock.connected, lock.granted, &lock.id.owner, request);
+    pub(super) fn unlock_bricks(&self, lock: &BrickLock) -> impl Future<Output = ()> + Send + use<> {
+        let target = self.target(lock.id.gfid);
+        let request = |brick: usize| lock.id.request(target.fd(self.numbers[brick]), LockStep::Unlock);
+        let answers = self.send(&lock.connected, lock.granted, &lock.id.owner, request);
         async move {
             answers.await;
             // A brick must have the descriptor until it has released the lock.
             drop(target);
         }
     }
-}
 
-impl DisperseSet {
     /// Waits until the transactions that hold an inode's lock now have ended. The caller may hold other locks.
     pub(super) async fn wait_for_holders(self: &Arc<Self>, gfid: Gfid) -> Result<()> {
         let set = Arc::clone(self);
         let (sender, granted) = oneshot::channel::<()>();
         self.transport.spawn(Box::pin(async move {
-            if let Ok(lock) = set.locker().lock_inode(gfid, &set.name, 0, LockKind::Write, true).await {
-                set.locker().unlock(&lock).await;
+            if let Ok(lock) = set.lock_inode(gfid, &set.name, 0, LockKind::Write, true).await {
+                set.unlock_bricks(&lock).await;
                 let _ = sender.send(());
             }
         }));

@@ -3,11 +3,13 @@
 //! An inode wins the vote on a name if enough bricks to decode have it. An interrupted rename can leave too few
 //! under every name of an inode, which upstream then removes.
 
+use std::sync::Arc;
+
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::NameHeal;
+use super::DisperseSet;
 use super::answers::groups;
 use super::claims::ATTRIBUTES;
 use super::eager_lock::Access;
@@ -51,10 +53,10 @@ impl Vote<'_> {
     }
 }
 
-impl NameHeal<'_> {
+impl DisperseSet {
     /// The evidence on a name in a locked directory.
-    pub(super) async fn dispute(
-        self,
+    pub(super) async fn name_dispute(
+        self: &Arc<Self>,
         directory: &Transaction,
         name: &[u8],
         entries: &Entries,
@@ -63,7 +65,7 @@ impl NameHeal<'_> {
             return Ok(Dispute::default());
         }
         let vote = Vote { entry: (directory.gfid(), name.to_vec()), good: directory.good(), entries };
-        let mut incumbent = vote.winner(self.set.data_bricks()).map(|it| it.gfid);
+        let mut incumbent = vote.winner(self.data_bricks()).map(|it| it.gfid);
         if let Some(gfid) = incumbent
             && self.is_remnant(directory, gfid, vote.good.difference(vote.holders(gfid))).await?
         {
@@ -73,20 +75,20 @@ impl NameHeal<'_> {
         for (gfid, holders) in groups(vote.named().map(|(brick, it)| (brick, it.gfid))) {
             // A stale brick's entry never takes the name from the winner.
             if incumbent.is_none_or(|it| it != gfid && !holders.intersection(vote.good).is_empty()) {
-                candidates.push(Box::pin(self.candidate(directory, &vote, incumbent, gfid)).await?);
+                candidates.push(Box::pin(self.name_candidate(directory, &vote, incumbent, gfid)).await?);
             }
         }
         Ok(Dispute { incumbent, is_in_use: vote.is_on_all_good(), candidates })
     }
 
-    async fn candidate(
-        self,
+    async fn name_candidate(
+        self: &Arc<Self>,
         directory: &Transaction,
         vote: &Vote<'_>,
         incumbent: Option<Gfid>,
         gfid: Gfid,
     ) -> Result<Candidate, Errno> {
-        let (inode, enough) = (self.set.health(gfid).await, self.set.data_bricks());
+        let (inode, enough) = (self.health(gfid).await, self.data_bricks());
         let mut here = self.place(vote, incumbent, gfid, &inode).await;
         let is_spread = inode.named().len() >= enough;
         let is_unknown = here.is_vouched
@@ -113,7 +115,7 @@ impl NameHeal<'_> {
         // A stale brick's name may have been removed since. It is the last resort of an inode that no removal has
         // touched, as when the bricks have lost different parts of a series of renames.
         let is_vouched = here.is_vouched || elsewhere.iter().any(|place| place.is_vouched);
-        let allows_stale = !is_vouched && !has_parked && inode.named() == self.set.all();
+        let allows_stale = !is_vouched && !has_parked && inode.named() == self.all();
         for place in elsewhere.iter_mut().chain([&mut here]) {
             let is_doubted = place.standing == Standing::Untraced && is_vouched
                 || place.standing == Standing::Free && !place.is_vouched && !allows_stale;
@@ -124,7 +126,7 @@ impl NameHeal<'_> {
         Ok(Candidate { gfid, is_directory: inode.kind() == DIRECTORY, life, is_partial, here, elsewhere })
     }
 
-    async fn place(self, vote: &Vote<'_>, winner: Option<Gfid>, gfid: Gfid, inode: &Health) -> Place {
+    async fn place(&self, vote: &Vote<'_>, winner: Option<Gfid>, gfid: Gfid, inode: &Health) -> Place {
         let own = || vote.named().filter(|(_, it)| it.gfid == gfid);
         let changed = own().map(|(_, it)| (it.ctime, it.ctime_nsec)).max().unwrap_or_default();
         let vouching = vote.holders(gfid).intersection(vote.good);
@@ -135,8 +137,8 @@ impl NameHeal<'_> {
             Some(target)
                 if kind(target.mode) != DIRECTORY
                     && (target.mtime, target.mtime_nsec) <= changed
-                    && inode.named() == self.set.all()
-                    && !vouching.difference(self.set.health(target.gfid).await.named()).is_empty() =>
+                    && inode.named() == self.all()
+                    && !vouching.difference(self.health(target.gfid).await.named()).is_empty() =>
             {
                 Standing::Contested
             }
@@ -153,13 +155,13 @@ impl NameHeal<'_> {
     }
 
     /// The inode's names other than the `disputed` one, up to the first that it holds, and whether a brick has parked it.
-    async fn other_places(self, disputed: &Vote<'_>, gfid: Gfid, inode: &Health) -> (Vec<Place>, bool) {
+    async fn other_places(&self, disputed: &Vote<'_>, gfid: Gfid, inode: &Health) -> (Vec<Place>, bool) {
         let (mut places, mut has_parked) = (Vec::<Place>::new(), false);
         for brick in inode.named().iter() {
             loop {
                 let is_known =
                     |it: &Dentry| *it == disputed.entry || places.iter().any(|place| place.entry == *it);
-                let found = self.set.brick(brick).locate(gfid, |it| is_known(it) || is_parked(&it.1)).await;
+                let found = self.brick(brick).locate(gfid, |it| is_known(it) || is_parked(&it.1)).await;
                 let Some(entry) = found.filter(|_| places.len() < NAMES_MAX) else {
                     places.push(Place::untraced());
                     break;
@@ -177,17 +179,17 @@ impl NameHeal<'_> {
         (places, has_parked)
     }
 
-    async fn other_place(self, disputed: &Vote<'_>, entry: Dentry, gfid: Gfid, inode: &Health) -> Place {
+    async fn other_place(&self, disputed: &Vote<'_>, entry: Dentry, gfid: Gfid, inode: &Health) -> Place {
         let (good, is_removed) = if entry.0 == disputed.entry.0 {
             (disputed.good, false)
         } else {
-            let directory = self.set.health(entry.0).await;
-            (directory.good(), directory.absent().len() >= self.set.data_bricks())
+            let directory = self.health(entry.0).await;
+            (directory.good(), directory.absent().len() >= self.data_bricks())
         };
-        let answers = self.set.ask_all(&Caller::default(), entry.0, &lookup_request(entry.0, &entry.1)).await;
+        let answers = self.ask_all(&Caller::default(), entry.0, &lookup_request(entry.0, &entry.1)).await;
         let entries: Vec<_> = answers.iter().map(|(brick, it)| (brick, it.and_then(attributes_in))).collect();
         let vote = Vote { entry, good, entries: &entries };
-        let winner = vote.winner(self.set.data_bricks()).map(|it| it.gfid);
+        let winner = vote.winner(self.data_bricks()).map(|it| it.gfid);
         let place = self.place(&vote, winner, gfid, inode).await;
         match is_removed || vote.holders(gfid).is_empty() {
             true => Place { standing: Standing::Void, is_vouched: false, ..place },
@@ -197,22 +199,25 @@ impl NameHeal<'_> {
 
     /// Whether an interrupted change of the directory has removed a file from the good bricks `lacking` its name,
     /// and with them the fragments that it takes to read it.
-    async fn is_remnant(self, directory: &Transaction, gfid: Gfid, lacking: BrickSet) -> Result<bool, Errno> {
+    async fn is_remnant(
+        self: &Arc<Self>,
+        directory: &Transaction,
+        gfid: Gfid,
+        lacking: BrickSet,
+    ) -> Result<bool, Errno> {
         let is_cut_short = |file: &Health| {
             // An unlinked fragment lasts only as long as it is open.
             let unlinked = file.present().difference(file.named());
             file.is_file()
-                && file.sources(DATA).difference(unlinked).len() < self.set.data_bricks()
+                && file.sources(DATA).difference(unlinked).len() < self.data_bricks()
                 && !file.absent().union(unlinked).intersection(lacking).is_empty()
         };
-        if lacking.is_empty()
-            || !directory.found().is_dirty(DATA)
-            || !is_cut_short(&self.set.health(gfid).await)
+        if lacking.is_empty() || !directory.found().is_dirty(DATA) || !is_cut_short(&self.health(gfid).await)
         {
             return Ok(false);
         }
         // Without the lock, a writer's versions may only seem to differ.
-        let file = self.set.join(gfid, ATTRIBUTES, Access::Read).await?;
+        let file = self.join(gfid, ATTRIBUTES, Access::Read).await?;
         match is_cut_short(file.found()) {
             true if !file.found().unreachable().is_empty() => Err(Errno::NOTCONN),
             is_remnant => Ok(is_remnant),

@@ -8,6 +8,8 @@ mod crawl;
 mod data;
 mod entries;
 
+use std::sync::Arc;
+
 use futures_util::future::join_all;
 use gluster_format::dict::Dict;
 use gluster_format::fop::LockKind;
@@ -15,6 +17,7 @@ use gluster_format::{Gfid, ROOT};
 
 pub use crawl::TornLinkFiles;
 
+use super::DisperseSet;
 use super::answers::Answers;
 use super::brick_lock::BrickLock;
 use super::claims::{ATTRIBUTES, EVERYTHING};
@@ -24,7 +27,7 @@ use super::health::Health;
 use super::sink_entries::is_parked;
 use super::target::Target;
 use super::transaction::{Transaction, flush_version, flushed};
-use super::{Healer, NameHeal, version};
+use super::version;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::heal_progress::HealOutcome;
@@ -35,24 +38,24 @@ use crate::{Errno, Result};
 /// The most directories that a healer creates on a sink for one inode, which is what `PATH_MAX` allows.
 const DEPTH_MAX: usize = 2048;
 
-impl Healer<'_> {
+impl DisperseSet {
     /// Whether enough bricks are connected to recover interrupted writes, if not to heal a brick.
-    pub fn can_heal(self) -> bool {
-        self.set.connection().is_some()
+    pub fn can_heal(&self) -> bool {
+        self.connection().is_some()
     }
 
     /// Makes the healers fill a new or replaced brick, by putting the root into the other bricks' indices.
-    pub async fn mark_empty(self, empty: usize) -> Result<()> {
-        self.request_heal(ROOT, self.set.all().difference(BrickSet::one(empty)), true).await
+    pub async fn mark_empty(&self, empty: usize) -> Result<()> {
+        self.request_heal(ROOT, self.all().difference(BrickSet::one(empty)), true).await
     }
 
     /// Adds to the dirty counts of an inode on `bricks`. Adding zeros removes a stale index entry.
-    async fn add_dirty(self, gfid: Gfid, bricks: BrickSet, counts: impl Fn(usize) -> [u64; 2]) -> Answers {
+    async fn add_dirty(&self, gfid: Gfid, bricks: BrickSet, counts: impl Fn(usize) -> [u64; 2]) -> Answers {
         self.add_dirty_with(gfid, bricks, counts, &Dict::ABSENT).await
     }
 
     async fn add_dirty_with(
-        self,
+        &self,
         gfid: Gfid,
         bricks: BrickSet,
         counts: impl Fn(usize) -> [u64; 2],
@@ -61,21 +64,21 @@ impl Healer<'_> {
         let target = Target::new(gfid, None);
         let request = |brick: usize| {
             let values: Dict<'_> = Dict::from_iter([(DIRTY.as_bytes(), counters(&counts(brick)))]);
-            target.add(self.set.numbers[brick], values, xdata.clone())
+            target.add(self.numbers[brick], values, xdata.clone())
         };
-        self.set.send(&self.set.snapshot(), bricks, &healer_caller(), request).await
+        self.send(&self.snapshot(), bricks, &healer_caller(), request).await
     }
 
     /// Puts an inode into the indices of `bricks`. Upstream's healer never clears the data mark of an inode
     /// that is neither a file nor a directory, so `has_data` must be false for those. A file's data mark also says that
     /// an overwrite may be unfinished, after which a hole in one fragment tears its stripe.
-    pub(super) async fn request_heal(self, gfid: Gfid, bricks: BrickSet, has_data: bool) -> Result<()> {
+    pub(super) async fn request_heal(&self, gfid: Gfid, bricks: BrickSet, has_data: bool) -> Result<()> {
         self.add_dirty(gfid, bricks, |_| [has_data.into(), 1]).await.require(1).map(drop)
     }
 
     /// Like [`Self::request_heal`], before a brick gets an empty copy. The first mark is flushed, or a power cut
     /// could leave that copy without an index entry that leads a healer to it.
-    pub(super) async fn mark_for_new_copy(self, gfid: Gfid, inode: &Health, has_data: bool) -> Result<()> {
+    pub(super) async fn mark_for_new_copy(&self, gfid: Gfid, inode: &Health, has_data: bool) -> Result<()> {
         let is_first = inode.select(|it| it.dirty != [0; 2]).is_empty();
         let xdata = if is_first { flushed() } else { Dict::ABSENT };
         let answers = self.add_dirty_with(gfid, inode.present(), |_| [has_data.into(), 1], &xdata).await;
@@ -83,64 +86,64 @@ impl Healer<'_> {
     }
 
     /// Joins a transaction that has changed nothing, so that its findings are the bricks' present state.
-    async fn join_unchanged(self, gfid: Gfid) -> Result<Joined> {
+    async fn join_unchanged(self: &Arc<Self>, gfid: Gfid) -> Result<Joined> {
         loop {
-            let transaction = self.set.join(gfid, EVERYTHING, Access::Write).await?;
+            let transaction = self.join(gfid, EVERYTHING, Access::Write).await?;
             if !transaction.has_marked(METADATA) {
                 return Ok(transaction);
             }
             drop(transaction);
-            self.set.end_transaction(gfid).await;
+            self.end_transaction(gfid).await;
         }
     }
 
     /// Whether all bricks are up to date, and any dirty mark is that of a running transaction.
-    fn is_healthy(self, inode: &Health) -> bool {
+    fn is_healthy(&self, inode: &Health) -> bool {
         let is_running = inode.locks() > 0;
         let in_step = inode.select(|it| {
             it.damage.is_none()
                 && it.version == inode.version()
                 && it.dirty.iter().all(|it| *it <= is_running.into())
         });
-        in_step == self.set.all()
+        in_step == self.all()
             && (is_running && inode.is_dirty(METADATA)
-                || inode.good() == self.set.all() && inode.journal().is_none() && !inode.needs_recovery())
+                || inode.good() == self.all() && inode.journal().is_none() && !inode.needs_recovery())
     }
 
     /// Whether an inode needs healing, given its state without a lock. A busy inode's bricks differ for a moment with every change,
     /// so they are then compared under its lock.
-    async fn needs_healing(self, gfid: Gfid, inode: &Health) -> bool {
+    async fn needs_healing(self: &Arc<Self>, gfid: Gfid, inode: &Health) -> bool {
         let is_abandoned = inode.locks() == 0 && !inode.select(|it| it.dirty != [0; 2]).is_empty();
         if self.is_healthy(inode) {
             return false;
         }
-        if is_abandoned || inode.present() != self.set.all() || !inode.healing().is_empty() {
+        if is_abandoned || inode.present() != self.all() || !inode.healing().is_empty() {
             return true;
         }
-        let is_clean = self.set.join(gfid, ATTRIBUTES, Access::Read).await.is_ok_and(|transaction| {
+        let is_clean = self.join(gfid, ATTRIBUTES, Access::Read).await.is_ok_and(|transaction| {
             let found = transaction.found();
-            found.good() == self.set.all()
+            found.good() == self.all()
                 && found.select(|it| it.dirty != [0; 2] || it.journal.is_some()).is_empty()
         });
-        self.set.end_transaction(gfid).await;
+        self.end_transaction(gfid).await;
         !is_clean
     }
 
     /// Whether the bricks' metadata differs, as it can without a mark after a power cut.
-    async fn differs_in_metadata(self, gfid: Gfid) -> Result<bool> {
-        let transaction = self.set.join(gfid, ATTRIBUTES, Access::Read).await?;
-        let copies = transaction.metadata().copies(transaction.good()).await;
+    async fn differs_in_metadata(self: &Arc<Self>, gfid: Gfid) -> Result<bool> {
+        let transaction = self.join(gfid, ATTRIBUTES, Access::Read).await?;
+        let copies = transaction.metadata_copies(transaction.good()).await;
         drop(transaction);
-        self.set.end_transaction(gfid).await;
+        self.end_transaction(gfid).await;
         Ok(copies.iter().any(|(_, copy)| copy.0 != copies[0].1.0))
     }
 
     /// Heals an inode. With `is_thorough`, its metadata and entries are compared even if it is healthy.
-    async fn heal(self, gfid: Gfid, is_thorough: bool) -> Result<HealOutcome> {
-        let mut inode = self.set.health(gfid).await;
+    async fn heal_inode(self: &Arc<Self>, gfid: Gfid, is_thorough: bool) -> Result<HealOutcome> {
+        let mut inode = self.health(gfid).await;
         if !inode.absent().is_empty() && !inode.present().is_empty() {
-            self.set.names().heal_path(gfid).await?;
-            inode = self.set.health(gfid).await;
+            self.heal_path(gfid).await?;
+            inode = self.health(gfid).await;
         }
         if inode.present().is_empty() {
             return Err(if inode.absent().is_empty() { Errno::NOTCONN } else { Errno::STALE });
@@ -148,57 +151,57 @@ impl Healer<'_> {
         if !self.needs_healing(gfid, &inode).await
             && !(is_thorough && (inode.kind() == DIRECTORY || self.differs_in_metadata(gfid).await?))
         {
-            self.add_dirty(gfid, self.set.all(), |_| [0; 2]).await;
+            self.add_dirty(gfid, self.all(), |_| [0; 2]).await;
             return Ok(HealOutcome::NotNeeded);
         }
-        if inode.present() != self.set.all() && inode.present() == inode.good() {
+        if inode.present() != self.all() && inode.present() == inode.good() {
             // The version must move on before an unreachable brick returns without its unflushed writes.
             if inode.needs_recovery() {
-                drop(self.set.join(gfid, EVERYTHING, Access::Write).await?);
-                self.set.end_transaction(gfid).await;
+                drop(self.join(gfid, EVERYTHING, Access::Write).await?);
+                self.end_transaction(gfid).await;
             }
             return Ok(HealOutcome::NotNeeded);
         }
-        let domain = format!("{}:self-heal", self.set.name);
+        let domain = format!("{}:self-heal", self.name);
         let lock = match self.lock_for_healing(gfid, &domain).await {
             Err(Errno::AGAIN) => return Ok(HealOutcome::InUse),
             lock => lock?,
         };
         let outcome = self.heal_exclusively(gfid, &lock).await;
-        self.set.end_transaction(gfid).await;
-        self.set.locker().unlock(&lock).await;
+        self.end_transaction(gfid).await;
+        self.unlock_bricks(&lock).await;
         if outcome == Err(Errno::INPROGRESS) { Ok(HealOutcome::InUse) } else { outcome }
     }
 
     /// Takes the lock that excludes other healers. Two that collide both fail, so each retries after a random pause.
-    async fn lock_for_healing(self, gfid: Gfid, domain: &str) -> Result<BrickLock> {
-        let attempt = || self.set.locker().lock_inode(gfid, domain, HEALER_PID, LockKind::Write, false);
+    async fn lock_for_healing(&self, gfid: Gfid, domain: &str) -> Result<BrickLock> {
+        let attempt = || self.lock_inode(gfid, domain, HEALER_PID, LockKind::Write, false);
         match attempt().await {
             Err(Errno::AGAIN) => {
-                let pause_us: u64 = 20 * u64::from(self.set.transport.new_gfid()[8]);
-                let _ = self.set.transport.sleep(std::time::Duration::from_micros(pause_us)).await;
+                let pause_us: u64 = 20 * u64::from(self.transport.new_gfid()[8]);
+                let _ = self.transport.sleep(std::time::Duration::from_micros(pause_us)).await;
                 attempt().await
             }
             lock => lock,
         }
     }
 
-    async fn heal_exclusively(self, gfid: Gfid, heal_lock: &BrickLock) -> Result<HealOutcome> {
+    async fn heal_exclusively(self: &Arc<Self>, gfid: Gfid, heal_lock: &BrickLock) -> Result<HealOutcome> {
         let transaction = self.join_unchanged(gfid).await?;
-        let (found, mut dirty) = (transaction.found(), vec![[0; 2]; self.set.numbers.len()]);
-        found.fragments(self.set.all()).for_each(|(brick, it)| dirty[brick] = it.dirty);
+        let (found, mut dirty) = (transaction.found(), vec![[0; 2]; self.numbers.len()]);
+        found.fragments(self.all()).for_each(|(brick, it)| dirty[brick] = it.dirty);
         let (kind, was_healthy) =
-            (found.kind(), found.good() == self.set.all() && dirty.iter().all(|it| *it == [0; 2]));
+            (found.kind(), found.good() == self.all() && dirty.iter().all(|it| *it == [0; 2]));
         let has_damage = !found.select(|it| it.damage.is_some()).is_empty();
         self.reset_damaged(&transaction).await?;
         drop(transaction);
         if has_damage {
-            self.set.end_transaction(gfid).await;
+            self.end_transaction(gfid).await;
         }
         self.heal_metadata(gfid).await?;
         let copied_bytes = match kind {
             FILE => Box::pin(self.heal_data(gfid, heal_lock)).await?,
-            DIRECTORY => Box::pin(self.set.names().heal_entries(gfid)).await.map(|()| 0)?,
+            DIRECTORY => Box::pin(self.heal_entries(gfid)).await.map(|()| 0)?,
             _ => self.heal_special(gfid).await.map(|()| 0)?,
         };
         let transaction = self.join_unchanged(gfid).await?;
@@ -206,35 +209,35 @@ impl Healer<'_> {
         ensure(transaction.contents().journal.torn().is_empty(), Errno::IO)?;
         ensure(transaction.good() == found.present(), Errno::AGAIN)?;
         // Another healer may have subtracted the same dirty counts, and a writer may have added new ones.
-        ensure(heal_lock.holders().len() >= self.set.data_bricks(), Errno::NOTCONN)?;
+        ensure(heal_lock.holders().len() >= self.data_bricks(), Errno::NOTCONN)?;
         // Only the dirty mark tells a client to look for leftovers beyond the end of a file.
         Box::pin(self.trim_keeping_times(&transaction)).await?;
-        if transaction.good() == self.set.all() {
+        if transaction.good() == self.all() {
             let subtracted = |brick: usize| {
                 let now = found.fragments(BrickSet::one(brick)).next().map_or([0; 2], |(_, it)| it.dirty);
                 [DATA, METADATA].map(|counter| dirty[brick][counter].min(now[counter]).wrapping_neg())
             };
             transaction.note_healed();
-            self.add_dirty(gfid, self.set.all(), subtracted).await.require(self.set.numbers.len())?;
+            self.add_dirty(gfid, self.all(), subtracted).await.require(self.numbers.len())?;
         }
         Ok(if was_healthy { HealOutcome::NotNeeded } else { HealOutcome::Done { copied_bytes } })
     }
 
     /// Cutting the fragments changes their mtime, although the file's contents stay the same.
-    async fn trim_keeping_times(self, transaction: &Transaction) -> Result<()> {
+    async fn trim_keeping_times(&self, transaction: &Transaction) -> Result<()> {
         let is_cut = transaction.contents().has_long_fragment;
-        transaction.writer().trim().await?;
+        transaction.trim().await?;
         let fragments = transaction.found().fragments(transaction.good()).filter(|_| is_cut);
         if let Some((_, shortest)) = fragments.min_by_key(|(_, it)| it.attributes.size) {
             for brick in transaction.good().iter() {
-                transaction.metadata().copy_times(brick, &shortest.attributes).await?;
+                transaction.copy_times(brick, &shortest.attributes).await?;
             }
         }
         Ok(())
     }
 
     /// Turns the bricks with invalid xattrs into ordinary sinks, if enough others are good.
-    async fn reset_damaged(self, transaction: &Transaction) -> Result<()> {
+    async fn reset_damaged(&self, transaction: &Transaction) -> Result<()> {
         let found = transaction.found();
         if found.sources(DATA).is_empty() || found.sources(METADATA).is_empty() {
             transaction.require_readable().await?;
@@ -244,19 +247,19 @@ impl Healer<'_> {
         }
         for (brick, fragment) in found.fragments(found.select(|it| it.damage.is_some())) {
             let what = format!("brick {brick} has an invalid {}", fragment.damage.unwrap_or_default());
-            self.set.report(transaction.gfid(), found.sources(DATA), &what).await;
+            self.report(transaction.gfid(), found.sources(DATA), &what).await;
             let outdated = found.version().map(|current| version::outdated(current, brick));
             transaction.set_counters(brick, VERSION, &outdated).await?;
             transaction.set_counters(brick, DIRTY, &[0; 2]).await?;
             transaction.heal_brick(brick, |target, number| target.set_journal(number, None)).await?;
             if fragment.is_file() {
                 transaction.set_counters(brick, SIZE, &[0]).await?;
-                let config = fragment::config(self.set.code(), self.set.numbers.len());
+                let config = fragment::config(self.code(), self.numbers.len());
                 transaction.set_counters(brick, CONFIG, &[config]).await?;
             }
             if fragment.is_quarantined {
                 transaction.heal_brick(brick, flush_version).await?;
-                self.set.brick(brick).discard_damaged(transaction.gfid(), None).await?;
+                self.brick(brick).discard_damaged(transaction.gfid(), None).await?;
             }
         }
         Ok(())
@@ -264,9 +267,9 @@ impl Healer<'_> {
 
     /// Has the good fragments compared with their signatures, before a damaged one is given up for them. Fails with
     /// EINPROGRESS until that is done, and with EAGAIN if it has found more damage.
-    async fn verify_sources(self, transaction: &Transaction) -> Result<()> {
+    async fn verify_sources(&self, transaction: &Transaction) -> Result<()> {
         let (gfid, sources) = (transaction.gfid(), transaction.require_readable().await?);
-        let verify = async |brick: usize| self.set.brick(brick).verify(gfid).await;
+        let verify = async |brick: usize| self.brick(brick).verify(gfid).await;
         let verdicts = join_all(sources.iter().map(&verify)).await;
         verdicts
             .into_iter()
@@ -275,10 +278,10 @@ impl Healer<'_> {
         self.mark_for_new_copy(gfid, transaction.found(), false).await
     }
 
-    pub(super) async fn heal_metadata(self, gfid: Gfid) -> Result<()> {
+    pub(super) async fn heal_metadata(self: &Arc<Self>, gfid: Gfid) -> Result<()> {
         let mut transaction = self.join_unchanged(gfid).await?;
-        let is_usable = transaction.good().len() >= self.set.data_bricks();
-        if is_usable && transaction.metadata().reconcile().await? {
+        let is_usable = transaction.good().len() >= self.data_bricks();
+        if is_usable && transaction.reconcile_metadata().await? {
             drop(transaction);
             transaction = self.join_unchanged(gfid).await?;
         }
@@ -287,49 +290,49 @@ impl Healer<'_> {
         if sinks.is_empty() {
             return Ok(());
         }
-        let sources = transaction.metadata().copies(found.sources(METADATA)).await;
-        let wanted = self.set.prevailing(&sources)?;
+        let sources = transaction.metadata_copies(found.sources(METADATA)).await;
+        let wanted = self.prevailing(&sources)?;
         for (source, (own, _)) in &sources {
             if !is_usable && *own != wanted.0 {
-                transaction.metadata().copy_metadata(*source, own, wanted).await?;
+                transaction.copy_metadata(*source, own, wanted).await?;
             }
         }
-        for (sink, (own, _)) in transaction.metadata().copies(sinks).await {
+        for (sink, (own, _)) in transaction.metadata_copies(sinks).await {
             let Some((_, fragment)) = found.fragments(BrickSet::one(sink)).next() else { continue };
             // A stored zero would pass for the start of an interrupted version step.
             let own_data = fragment.version[DATA];
             let is_stale = !found.sources(DATA).contains(sink) && own_data == 0;
             let data = if is_stale { version::outdated(found.version()[DATA], sink) } else { own_data };
-            transaction.metadata().copy_metadata(sink, &own, wanted).await?;
+            transaction.copy_metadata(sink, &own, wanted).await?;
             transaction.store_version(sink, [data, found.version()[METADATA]]).await?;
         }
         drop(transaction);
-        self.set.end_transaction(gfid).await;
+        self.end_transaction(gfid).await;
         Ok(())
     }
 
     /// Makes `sinks`, whose contents equal the good bricks', good. Their metadata is healed under the same lock,
     /// because a client leaves out a brick that is good in only one respect, which makes it stale again.
-    async fn promote(self, transaction: &Transaction, sinks: BrickSet) -> Result<()> {
+    async fn promote_sinks(&self, transaction: &Transaction, sinks: BrickSet) -> Result<()> {
         if sinks.is_empty() {
             return Ok(());
         }
-        let sources = transaction.metadata().copies(transaction.require_decodable()?).await;
-        let wanted = self.set.prevailing(&sources)?;
-        for (sink, (own, _)) in transaction.metadata().copies(sinks).await {
-            transaction.metadata().copy_metadata(sink, &own, wanted).await?;
+        let sources = transaction.metadata_copies(transaction.require_decodable()?).await;
+        let wanted = self.prevailing(&sources)?;
+        for (sink, (own, _)) in transaction.metadata_copies(sinks).await {
+            transaction.copy_metadata(sink, &own, wanted).await?;
             transaction.store_version(sink, transaction.found().version()).await?;
         }
         Ok(())
     }
 
     /// Heals a symbolic link, FIFO, socket or device, which got its contents when it was created.
-    async fn heal_special(self, gfid: Gfid) -> Result<()> {
+    async fn heal_special(self: &Arc<Self>, gfid: Gfid) -> Result<()> {
         let transaction = self.join_unchanged(gfid).await?;
         let sinks = transaction.found().present().difference(transaction.found().sources(DATA));
-        self.promote(&transaction, sinks).await?;
+        self.promote_sinks(&transaction, sinks).await?;
         drop(transaction);
-        self.set.end_transaction(gfid).await;
+        self.end_transaction(gfid).await;
         Ok(())
     }
 }
@@ -347,15 +350,15 @@ impl Transaction {
     }
 }
 
-impl NameHeal<'_> {
+impl DisperseSet {
     /// Heals the names that lead to an inode, from the highest directory that some brick lacks downwards.
-    pub(super) async fn heal_path(self, gfid: Gfid) -> Result<()> {
+    pub(super) async fn heal_path(self: &Arc<Self>, gfid: Gfid) -> Result<()> {
         let (mut names, mut inode) = (Vec::new(), gfid);
-        let mut health = self.set.health(inode).await;
+        let mut health = self.health(inode).await;
         while names.len() < DEPTH_MAX {
             let mut located: Vec<Dentry> = Vec::new();
             for holder in health.present().iter() {
-                let entry = self.set.brick(holder).locate(inode, |(_, name)| is_parked(name)).await;
+                let entry = self.brick(holder).locate(inode, |(_, name)| is_parked(name)).await;
                 located.extend(entry.filter(|entry| !located.contains(entry)));
             }
             let Some((parent, _)) = located.iter().min_by_key(|(_, name)| is_parked(name)) else { break };
@@ -363,14 +366,14 @@ impl NameHeal<'_> {
             // Proper names are healed before parked ones.
             located.sort_by_key(|(_, name)| !is_parked(name));
             names.extend(located);
-            health = self.set.health(inode).await;
+            health = self.health(inode).await;
             if health.absent().is_empty() {
                 break;
             }
         }
         for (parent, name) in names.iter().rev() {
             let settled = self.settle_name(*parent, name).await;
-            self.set.end_transaction(*parent).await;
+            self.end_transaction(*parent).await;
             if settled.as_ref().is_err_and(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE)) {
                 settled?;
             }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
+use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::dict::Value;
@@ -12,7 +13,7 @@ use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
 
-use super::Lister;
+use super::DisperseSet;
 use super::answers::{Answers, success};
 use super::claims::ATTRIBUTES;
 use super::eager_lock::Access;
@@ -58,48 +59,53 @@ struct Source {
     may_lack_name: bool,
 }
 
-impl Lister<'_> {
+impl DisperseSet {
     /// No brick is called until the first read, which also checks the caller's permission.
-    pub(super) fn open_directory(self, gfid: Gfid) -> RawReply {
-        let fd = self.set.new_fd();
+    pub(super) fn open_directory(&self, gfid: Gfid) -> RawReply {
+        let fd = self.new_fd();
         let directory = OpenDirectory { gfid, ..OpenDirectory::default() };
-        self.set.directories.0.lock().insert(fd, directory);
+        self.directories.0.lock().insert(fd, directory);
         success(OpenedFd { fd })
     }
 
-    pub(super) fn release_directory(self, fd: i64) -> Result<RawReply> {
-        let directory = self.set.directories.0.lock().remove(&fd).ok_or(Errno::BADF)?;
+    pub(super) fn release_directory(&self, fd: i64) -> Result<RawReply> {
+        let directory = self.directories.0.lock().remove(&fd).ok_or(Errno::BADF)?;
         if let Some(source) = directory.source {
             self.close_directory(directory.gfid, &source.connected, source.brick, source.fd);
         }
         Ok(success(()))
     }
 
-    fn close_directory(self, gfid: Gfid, connected: &ConnectionSnapshot, brick: BrickSet, fd: i64) {
+    fn close_directory(&self, gfid: Gfid, connected: &ConnectionSnapshot, brick: BrickSet, fd: i64) {
         let request = |_| Request::ReleaseDir(Release { gfid, fd, ..Release::default() });
-        drop(self.set.send(connected, brick, &Caller::default(), request));
+        drop(self.send(connected, brick, &Caller::default(), request));
     }
 
     /// Opens a directory on a brick that has all its entries, other than `except`.
-    async fn choose_source(self, caller: &Caller<'_>, gfid: Gfid, except: BrickSet) -> Result<Source> {
+    async fn choose_listing_source(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+        except: BrickSet,
+    ) -> Result<Source> {
         let mut lookup = Lookup { gfid, ..Lookup::default() };
-        fragment::request_state(&mut lookup.xdata, &self.set.name);
+        fragment::request_state(&mut lookup.xdata, &self.name);
         lookup.xdata.push(HAS_PENDING.as_bytes(), Value::Int(1));
-        let answers = self.set.ask_all(&Caller::default(), gfid, &Request::Lookup(lookup)).await;
+        let answers = self.ask_all(&Caller::default(), gfid, &Request::Lookup(lookup)).await;
         let replies = answers.decoded::<Reply<'_, ()>>();
         let is_current = replies.iter().all(|(_, reply)| reply.xdata.number(HAS_PENDING) == Some(0));
-        let directory = Health::new(self.set.fragments(&answers), self.set.data_bricks());
+        let directory = Health::new(self.fragments(&answers), self.data_bricks());
         let mut sources = directory.sources(DATA);
         if sources.is_empty() || directory.needs_recovery() {
-            let transaction = self.set.join(gfid, ATTRIBUTES, Access::Read).await?;
+            let transaction = self.join(gfid, ATTRIBUTES, Access::Read).await?;
             sources = transaction.require_readable().await?;
         }
         // One mark is that of an interrupted change, and another that of its repair.
         let may_lack_name = except.is_empty() && !directory.select(|it| it.dirty[DATA] > 1).is_empty();
-        for brick in self.set.read_order(&gfid, sources.difference(except)).into_iter().map(BrickSet::one) {
-            let connected = self.set.snapshot();
+        for brick in self.read_order(&gfid, sources.difference(except)).into_iter().map(BrickSet::one) {
+            let connected = self.snapshot();
             let request = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
-            match self.set.send(&connected, brick, caller, request).await.take(brick) {
+            match self.send(&connected, brick, caller, request).await.take(brick) {
                 Err(Errno::NOTCONN) => {}
                 opened => {
                     let fd = opened?.body::<OpenedFd>()?.fd;
@@ -110,10 +116,14 @@ impl Lister<'_> {
         Err(Errno::NOTCONN)
     }
 
-    pub(super) async fn read_directory(self, caller: &Caller<'_>, read: &ReadDir<'_>) -> Result<RawReply> {
-        let mut directory = self.set.directories.0.lock().remove(&read.fd).ok_or(Errno::BADF)?;
+    pub(super) async fn read_directory(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        read: &ReadDir<'_>,
+    ) -> Result<RawReply> {
+        let mut directory = self.directories.0.lock().remove(&read.fd).ok_or(Errno::BADF)?;
         let outcome = self.next_page(caller, read, &mut directory).await;
-        self.set.directories.0.lock().insert(read.fd, directory);
+        self.directories.0.lock().insert(read.fd, directory);
         if outcome.is_err() {
             // A listing cannot continue after an error.
             self.release_directory(read.fd)?;
@@ -122,7 +132,7 @@ impl Lister<'_> {
     }
 
     async fn next_page(
-        self,
+        self: &Arc<Self>,
         caller: &Caller<'_>,
         read: &ReadDir<'_>,
         directory: &mut OpenDirectory,
@@ -132,11 +142,12 @@ impl Lister<'_> {
         loop {
             let source = match &mut directory.source {
                 Some(source) => source,
-                empty => empty.insert(self.choose_source(caller, directory.gfid, directory.finished).await?),
+                empty => empty
+                    .insert(self.choose_listing_source(caller, directory.gfid, directory.finished).await?),
             };
             let (fd, offset) = (source.fd, source.offset);
             let request = |_| Request::ReadDirP(ReadDir { fd, offset, xdata: xdata.clone(), ..*read });
-            let answers = self.set.send(&source.connected, source.brick, caller, request);
+            let answers = self.send(&source.connected, source.brick, caller, request);
             let page = match answers.await.take(source.brick) {
                 Err(Errno::NOTCONN) if directory.returned.len() < NAMES_MAX => {
                     (directory.source, directory.is_repeating) = (None, true);
@@ -171,7 +182,7 @@ impl Lister<'_> {
     }
 
     /// Gives an entry the file's size. Attributes that may be stale are marked as not valid.
-    fn present_entry(self, entry: &mut EntryPlus<'_>, is_current: bool) {
+    fn present_entry(&self, entry: &mut EntryPlus<'_>, is_current: bool) {
         let stored = entry.values.get(SIZE).and_then(Value::as_bytes);
         let size: Option<u64> = stored.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
         let is_file = kind(entry.attributes.mode) == FILE;
@@ -179,34 +190,34 @@ impl Lister<'_> {
             entry.attributes.flags = 0;
         }
         if is_file {
-            entry.attributes = self.set.file_attributes(entry.attributes.clone(), size.unwrap_or_default());
+            entry.attributes = self.file_attributes(entry.attributes.clone(), size.unwrap_or_default());
         }
     }
 
     pub(super) async fn flush_directory(
-        self,
+        &self,
         connected: &ConnectionSnapshot,
         gfid: Gfid,
         bricks: BrickSet,
     ) -> Answers {
         let caller = &Caller::default();
         let open = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
-        let opened = self.set.send(connected, bricks, caller, open).await;
+        let opened = self.send(connected, bricks, caller, open).await;
         let fd_of = |(brick, reply): (usize, Reply<'_, OpenedFd>)| (brick, reply.body.fd);
         let fds: BTreeMap<usize, i64> = opened.decoded().into_iter().map(fd_of).collect();
         let flush = |brick: usize| Request::FsyncDir(Fsync { gfid, fd: fds[&brick], ..Fsync::default() });
-        let answers = self.set.send(connected, fds.keys().copied().collect(), caller, flush).await;
+        let answers = self.send(connected, fds.keys().copied().collect(), caller, flush).await;
         fds.iter().for_each(|(brick, fd)| self.close_directory(gfid, connected, BrickSet::one(*brick), *fd));
         answers
     }
 
-    pub(super) async fn sync_directory(self, gfid: Gfid) -> Result<RawReply> {
-        let transaction = self.set.join(gfid, ATTRIBUTES, Access::Sync).await?;
+    pub(super) async fn sync_directory(self: &Arc<Self>, gfid: Gfid) -> Result<RawReply> {
+        let transaction = self.join(gfid, ATTRIBUTES, Access::Sync).await?;
         let good = transaction.require_readable().await?;
         let answers = self.flush_directory(transaction.connected(), gfid, good).await;
-        let done = answers.require(self.set.data_bricks())?;
+        let done = answers.require(self.data_bricks())?;
         // A brick that has not flushed may lose entries, even if it has missed none.
-        if done != self.set.all() {
+        if done != self.all() {
             transaction.confirm(Change::Data, done).await?;
         }
         Ok(success(()))

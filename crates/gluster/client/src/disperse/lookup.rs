@@ -3,6 +3,8 @@
 //! Every acknowledged change has reached enough bricks to decode, and any two such groups overlap. An answer on
 //! which that many bricks agree is therefore current, and needs no lock.
 
+use std::sync::Arc;
+
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
 use gluster_format::fop::{Attributes, Lookup, Reply, Request, Stat};
@@ -11,11 +13,12 @@ use gluster_format::rpc::Caller;
 use gluster_format::shard::FILE_SIZE;
 use gluster_format::xdr::Xdr;
 
+use super::DisperseSet;
 use super::answers::{Answers, groups};
 use super::fragment::{DATA, Fragment, PREFIX};
 use super::health::Health;
 use super::metadata::{Metadata, shared_xattrs};
-use super::{Lookups, fragment, version};
+use super::{fragment, version};
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE, kind};
 use crate::{Errno, RawReply, Result};
@@ -42,27 +45,31 @@ fn sharded_sizes_differ(answers: &Answers) -> bool {
     replies.windows(2).any(|pair| pair[0].1.xdata.get(FILE_SIZE) != pair[1].1.xdata.get(FILE_SIZE))
 }
 
-impl Lookups<'_> {
-    pub(super) async fn lookup(self, caller: &Caller<'_>, lookup: &Lookup<'_>) -> Result<RawReply> {
+impl DisperseSet {
+    pub(super) async fn lookup(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        lookup: &Lookup<'_>,
+    ) -> Result<RawReply> {
         let mut lookup = lookup.clone();
-        fragment::request_state(&mut lookup.xdata, &self.set.name);
+        fragment::request_state(&mut lookup.xdata, &self.name);
         let request = Request::Lookup(lookup.clone());
         if lookup.name.is_empty() {
-            let answers = self.set.ask_all(caller, lookup.gfid, &request).await;
-            return self.describe(caller, lookup.gfid, request, answers).await;
+            let answers = self.ask_all(caller, lookup.gfid, &request).await;
+            return self.describe_inode(caller, lookup.gfid, request, answers).await;
         }
         for _ in 0..LOOKUPS_MAX {
-            let mut answers = self.set.ask_all(caller, lookup.gfid, &request).await;
+            let mut answers = self.ask_all(caller, lookup.gfid, &request).await;
             let gfid = match self.unanimous_name(&answers) {
                 Some(gfid) => gfid?,
                 None => {
                     answers = Answers::default();
-                    let settled = Box::pin(self.set.names().settle_name(lookup.parent, &lookup.name)).await?;
+                    let settled = Box::pin(self.settle_name(lookup.parent, &lookup.name)).await?;
                     settled.inode.ok_or(Errno::NOENT)?
                 }
             };
             let by_gfid = Lookup { gfid, xdata: lookup.xdata.clone(), ..Lookup::default() };
-            match self.describe(caller, gfid, Request::Lookup(by_gfid), answers).await {
+            match self.describe_inode(caller, gfid, Request::Lookup(by_gfid), answers).await {
                 // The inode has gone meanwhile, and a rename may have given its name to another.
                 Err(Errno::STALE | Errno::NOENT) => {}
                 described => return described,
@@ -73,80 +80,84 @@ impl Lookups<'_> {
 
     /// The inode that a name refers to, or the lookup's error, unless the bricks disagree. A majority is not
     /// enough: it can deny both names of an interrupted rename.
-    pub(super) fn unanimous_name(self, answers: &Answers) -> Option<Result<Gfid>> {
+    pub(super) fn unanimous_name(&self, answers: &Answers) -> Option<Result<Gfid>> {
         let lacking_parent = answers.failed_with(Errno::STALE);
-        if lacking_parent.len() > self.set.redundancy() {
+        if lacking_parent.len() > self.redundancy() {
             return Some(Err(Errno::STALE));
         }
         let keys = answers.iter().filter(|(brick, _)| !lacking_parent.contains(*brick));
         let keys = keys.map(|(brick, answer)| (brick, answer.and_then(attributes_in).map(|it| it.gfid)));
         match groups(keys.filter(|(_, key)| *key != Err(Errno::NOTCONN)))[..] {
-            [(verdict, bricks)] if bricks.len() >= self.set.data_bricks() => Some(verdict),
+            [(verdict, bricks)] if bricks.len() >= self.data_bricks() => Some(verdict),
             [] | [_] => Some(Err(Errno::NOTCONN)),
             _ => None,
         }
     }
 
-    pub(super) async fn stat(self, caller: &Caller<'_>, gfid: Gfid, xdata: &Dict<'_>) -> Result<RawReply> {
+    pub(super) async fn stat(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+        xdata: &Dict<'_>,
+    ) -> Result<RawReply> {
         let mut xdata = xdata.clone();
-        fragment::request_state(&mut xdata, &self.set.name);
+        fragment::request_state(&mut xdata, &self.name);
         let request = Request::Stat(Stat { gfid, xdata });
-        let answers = self.set.ask_all(caller, gfid, &request).await;
-        self.describe(caller, gfid, request, answers).await
+        let answers = self.ask_all(caller, gfid, &request).await;
+        self.describe_inode(caller, gfid, request, answers).await
     }
 
     /// Builds the reply to a LOOKUP or STAT from the bricks' `answers`, or repeats it under a lock.
-    async fn describe(
-        self,
+    async fn describe_inode(
+        self: &Arc<Self>,
         caller: &Caller<'_>,
         gfid: Gfid,
         request: Request<'_>,
         answers: Answers,
     ) -> Result<RawReply> {
-        let fragments = self.set.fragments(&answers);
+        let fragments = self.fragments(&answers);
         if let Some((brick, size)) = self.agreed_description(gfid, &answers, &fragments)? {
-            let inode = Health::new(fragments, self.set.data_bricks());
+            let inode = Health::new(fragments, self.data_bricks());
             let is_sharded = matches!(&request, Request::Lookup(it) if it.xdata.contains(FILE_SIZE));
             if inode.is_stale_unmarked(is_sharded && sharded_sizes_differ(&answers)) {
                 // If that fails, the next lookup finds the same.
-                let _ = self.set.healer().request_heal(gfid, inode.good(), inode.kind() == DIRECTORY).await;
+                let _ = self.request_heal(gfid, inode.good(), inode.kind() == DIRECTORY).await;
             }
-            self.set.healer().heal_if_stale(gfid, &inode);
-            return self.present(&answers.take(BrickSet::one(brick))?, size);
+            self.heal_if_stale(gfid, &inode);
+            return self.present_inode(&answers.take(BrickSet::one(brick))?, size);
         }
-        let (reply, size) =
-            Box::pin(self.set.metadata().ask_good(caller, gfid, &request, metadata_in)).await?;
+        let (reply, size) = Box::pin(self.ask_good(caller, gfid, &request, metadata_in)).await?;
         // A file that has lost too many fragments keeps a size, so that reading it fails instead of ending.
         let stored = |reply: &RawReply| {
-            let fragment = self.set.fragment_in(reply.decode().ok()?.0);
-            let by_length = fragment.attributes.size.saturating_mul(self.set.data_bricks() as u64);
+            let fragment = self.fragment_in(reply.decode().ok()?.0);
+            let by_length = fragment.attributes.size.saturating_mul(self.data_bricks() as u64);
             // Upstream's client acknowledges writes before it stores the size. This one does not.
             let is_unrecorded = fragment.size == 0
                 && (fragment.dirty[DATA] == 0
-                    || version::members(self.set.numbers.len(), fragment.version[DATA]).is_none());
+                    || version::members(self.numbers.len(), fragment.version[DATA]).is_none());
             Some(if fragment.damage.is_some() || is_unrecorded { by_length } else { fragment.size })
         };
         let size = size.or_else(|| stored(&reply)).unwrap_or_default();
-        let links = Health::new(fragments, self.set.data_bricks()).links(self.set.data_bricks());
-        self.present_with(&reply, size, links)
+        let links = Health::new(fragments, self.data_bricks()).links(self.data_bricks());
+        self.present_inode_with(&reply, size, links)
     }
 
     /// The brick whose answer is current, and the file's size, if the answers show that without a lock.
     fn agreed_description(
-        self,
+        &self,
         gfid: Gfid,
         answers: &Answers,
         fragments: &[Result<Fragment>],
     ) -> Result<Option<(usize, u64)>> {
         let keys = answers.iter().filter_map(|(brick, answer)| {
             let it: &Fragment = fragments[brick].as_ref().ok().filter(|it| it.damage.is_none())?;
-            let is_whole = !it.is_file() || it.attributes.size >= self.set.fragment_bytes(it.size);
+            let is_whole = !it.is_file() || it.attributes.size >= self.fragment_bytes(it.size);
             let links: u32 = if it.is_file() { it.attributes.nlink } else { 0 };
             is_whole.then_some((brick, (metadata_in(answer.ok()?).ok()?, it.version, it.size, links)))
         });
         let agreed = groups(keys).first().map_or(BrickSet::NONE, |(_, bricks)| *bricks);
-        if agreed.len() < self.set.data_bricks() {
-            return match answers.require(self.set.data_bricks()) {
+        if agreed.len() < self.data_bricks() {
+            return match answers.require(self.data_bricks()) {
                 Ok(_) | Err(Errno::IO | Errno::NOTCONN) => Ok(None),
                 Err(errno) => Err(errno),
             };
@@ -155,19 +166,19 @@ impl Lookups<'_> {
         // Upstream's client stores the size only when it releases its lock.
         let is_being_written = members().any(|(_, it)| it.is_file() && it.dirty[DATA] > 0 && it.locks > 0);
         let latest = members().max_by_key(|(_, it)| (it.attributes.ctime, it.attributes.ctime_nsec));
-        let latest = latest.filter(|_| !is_being_written || self.set.holds_lock(&gfid));
+        let latest = latest.filter(|_| !is_being_written || self.holds_lock(&gfid));
         Ok(latest.map(|(brick, it)| (brick, it.size)))
     }
 
     /// Rewrites a brick's reply that begins with an inode's attributes, given the size if it is a regular file.
-    pub(super) fn present(self, reply: &RawReply, size: u64) -> Result<RawReply> {
-        self.present_with(reply, size, None)
+    pub(super) fn present_inode(&self, reply: &RawReply, size: u64) -> Result<RawReply> {
+        self.present_inode_with(reply, size, None)
     }
 
-    fn present_with(self, reply: &RawReply, size: u64, links: Option<u32>) -> Result<RawReply> {
+    fn present_inode_with(&self, reply: &RawReply, size: u64, links: Option<u32>) -> Result<RawReply> {
         let (mut head, rest): (Reply<'_, Attributes>, &[u8]) = reply.decode()?;
         if kind(head.body.attributes.mode) == FILE {
-            head.body.attributes = self.set.file_attributes(head.body.attributes, size);
+            head.body.attributes = self.file_attributes(head.body.attributes, size);
             head.body.attributes.nlink = links.unwrap_or(head.body.attributes.nlink);
         }
         head.xdata.pairs.retain(|(key, _)| !key.starts_with(PREFIX.as_bytes()));

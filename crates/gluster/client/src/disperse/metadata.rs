@@ -1,6 +1,7 @@
 //! An inode's mode, owner and xattrs, of which every brick has a full copy.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{GetXattr, Reply, Request, SetAttr, Values};
@@ -9,6 +10,7 @@ use gluster_format::rpc::Caller;
 use gluster_format::shard::FILE_SIZE;
 use gluster_format::{Gfid, brick};
 
+use super::DisperseSet;
 use super::answers::groups;
 use super::claims::{ATTRIBUTES, EVERYTHING};
 use super::eager_lock::{Access, Joined};
@@ -16,7 +18,7 @@ use super::fragment::{DATA, METADATA, PREFIX};
 use super::lookup::attributes_in;
 use super::target::Target;
 use super::transaction::Change;
-use super::{DisperseSet, MetadataOps, MetadataRepair};
+use super::transaction::Transaction;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::healer_client::healer_caller;
@@ -73,30 +75,30 @@ pub fn xattrs_in(reply: &RawReply) -> Result<Xattrs> {
 /// Extracts the part of a reply on which the bricks have to agree.
 type VoteKey = fn(&RawReply) -> Result<Xattrs>;
 
-impl MetadataOps<'_> {
+impl DisperseSet {
     /// Sends a request to the good bricks under a lock, and returns the answer that most give, with the file's
     /// size. If the answers differ in their `key`, the bricks' metadata is reconciled first. An inode without
     /// enough good bricks gets its latest brick's answer, so that it can be listed and removed, and the size
     /// that its latest fragment records.
     pub(super) async fn ask_good<K: PartialEq>(
-        self,
+        self: &Arc<Self>,
         caller: &Caller<'_>,
         gfid: Gfid,
         request: &Request<'_>,
         key: fn(&RawReply) -> Result<K>,
     ) -> Result<(RawReply, Option<u64>)> {
-        let mut transaction = self.set.join(gfid, ATTRIBUTES, Access::Read).await?;
+        let mut transaction = self.join(gfid, ATTRIBUTES, Access::Read).await?;
         let mut is_reconciled = false;
         loop {
             let (bricks, is_intact) = match transaction.require_readable().await {
                 Err(Errno::IO) => (transaction.found().present(), false),
                 good => (good?, true),
             };
-            let target = self.set.target(gfid);
-            let addressed = |brick: usize| target.address(self.set.numbers[brick], request.clone());
-            let answers = self.set.send(transaction.connected(), bricks, caller, addressed).await;
+            let target = self.target(gfid);
+            let addressed = |brick: usize| target.address(self.numbers[brick], request.clone());
+            let answers = self.send(transaction.connected(), bricks, caller, addressed).await;
             let groups: Vec<BrickSet> = answers.vote(key).into_iter().map(|(_, group)| group).collect();
-            if groups.iter().map(|group| group.len()).sum::<usize>() < self.set.data_bricks() {
+            if groups.iter().map(|group| group.len()).sum::<usize>() < self.data_bricks() {
                 return Err(Errno::NOTCONN);
             }
             if !is_intact {
@@ -112,23 +114,23 @@ impl MetadataOps<'_> {
                 return Ok((answers.take(groups[0])?, Some(transaction.size())));
             }
             drop(transaction);
-            transaction = self.set.join(gfid, EVERYTHING, Access::Write).await?;
-            transaction.metadata().reconcile().await?;
+            transaction = self.join(gfid, EVERYTHING, Access::Write).await?;
+            transaction.reconcile_metadata().await?;
             is_reconciled = true;
         }
     }
 
     /// Answers a request that reads metadata: without a lock if enough bricks agree on the `key`.
-    async fn ask<K: PartialEq>(
-        self,
+    async fn ask_for_metadata<K: PartialEq>(
+        self: &Arc<Self>,
         caller: &Caller<'_>,
         gfid: Gfid,
         request: &Request<'_>,
         key: fn(&RawReply) -> Result<K>,
     ) -> Result<RawReply> {
-        let answers = self.set.ask_all(caller, gfid, request).await;
+        let answers = self.ask_all(caller, gfid, request).await;
         let agreed = answers.vote(key).first().map_or(BrickSet::NONE, |(_, group)| *group);
-        if agreed.len() >= self.set.data_bricks() {
+        if agreed.len() >= self.data_bricks() {
             return answers.take(agreed);
         }
         Ok(Box::pin(self.ask_good(caller, gfid, request, key)).await?.0)
@@ -136,21 +138,25 @@ impl MetadataOps<'_> {
 
     /// READLINK and ACCESS, whose replies can differ only in their status.
     pub(super) async fn read_metadata(
-        self,
+        self: &Arc<Self>,
         caller: &Caller<'_>,
         gfid: Gfid,
         request: &Request<'_>,
     ) -> Result<RawReply> {
-        self.ask(caller, gfid, request, |_| Ok(())).await
+        self.ask_for_metadata(caller, gfid, request, |_| Ok(())).await
     }
 
-    pub(super) async fn get_xattr(self, caller: &Caller<'_>, get: &GetXattr<'_>) -> Result<RawReply> {
+    pub(super) async fn get_xattr(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        get: &GetXattr<'_>,
+    ) -> Result<RawReply> {
         let request = Request::GetXattr(get.clone());
         if !get.name.starts_with(b"glusterfs.") {
-            return self.ask(caller, get.gfid, &request, xattrs_in).await;
+            return self.ask_for_metadata(caller, get.gfid, &request, xattrs_in).await;
         }
         // A virtual xattr, such as a path, need not be the same on all bricks.
-        let answers = self.set.ask_all(caller, get.gfid, &request).await;
+        let answers = self.ask_all(caller, get.gfid, &request).await;
         let text =
             |reply: &RawReply| Ok(reply.body::<Values<'_>>()?.values.text(&get.name).map(<[u8]>::to_vec));
         let commonest = answers.vote(text).first().ok_or(Errno::NOTCONN)?.1;
@@ -159,7 +165,7 @@ impl MetadataOps<'_> {
 
     /// SETATTR, SETXATTR, REMOVEXATTR and XATTROP.
     pub(super) async fn change_metadata(
-        self,
+        self: &Arc<Self>,
         caller: &Caller<'_>,
         request: &Request<'_>,
     ) -> Result<RawReply> {
@@ -172,28 +178,27 @@ impl MetadataOps<'_> {
             Request::FXattrOp(add) => (add.gfid, xattrs_in),
             _ => return Err(Errno::INVAL),
         };
-        let transaction: Joined = self.set.join(gfid, ATTRIBUTES, Access::Write).await?;
+        let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Write).await?;
         transaction.require_readable().await?;
         if transaction.found().is_dirty(METADATA) {
             // A change on top of an interrupted one could have a different outcome on each brick.
-            Box::pin(transaction.metadata().reconcile()).await?;
+            Box::pin(transaction.reconcile_metadata()).await?;
         }
-        let target: Target = self.set.target(gfid);
-        let addressed = |brick: usize| target.address(self.set.numbers[brick], request.clone());
-        let (answers, agreed) =
-            self.set.apply(&[&transaction], Change::Metadata, caller, addressed, key).await;
+        let target: Target = self.target(gfid);
+        let addressed = |brick: usize| target.address(self.numbers[brick], request.clone());
+        let (answers, agreed) = self.apply(&[&transaction], Change::Metadata, caller, addressed, key).await;
         let (reply, size): (RawReply, u64) = (answers.take(agreed?)?, transaction.size());
         if !transaction.found().is_file() {
             return Ok(reply);
         }
         match request {
-            Request::SetAttr(_) | Request::FSetAttr(_) => self.set.sized_reply(&reply, 0, [size; 2]),
+            Request::SetAttr(_) | Request::FSetAttr(_) => self.sized_reply(&reply, 0, [size; 2]),
             Request::XattrOp(_) | Request::FXattrOp(_) => Ok(reply),
             _ => {
                 let (mut reply, _): (Reply<'_, ()>, &[u8]) = reply.decode()?;
                 for (_, value) in &mut reply.xdata.pairs {
                     if let Value::Iatt(attributes) = value {
-                        **attributes = self.set.file_attributes((**attributes).clone(), size);
+                        **attributes = self.file_attributes((**attributes).clone(), size);
                     }
                 }
                 Ok(RawReply::encode(&reply))
@@ -202,15 +207,15 @@ impl MetadataOps<'_> {
     }
 }
 
-impl MetadataRepair<'_> {
+impl Transaction {
     /// Reads the metadata of those of `bricks` that answer.
-    pub(super) async fn copies(self, bricks: BrickSet) -> Vec<(usize, BrickCopy)> {
-        let gfid = self.transaction.gfid();
+    pub(super) async fn metadata_copies(&self, bricks: BrickSet) -> Vec<(usize, BrickCopy)> {
+        let gfid = self.gfid();
         let list = |target: &Target, number| {
             target.address(number, Request::GetXattr(GetXattr { gfid, ..Default::default() }))
         };
-        let stats = self.transaction.send_own(bricks, |target, number| target.stat(number, Dict::ABSENT));
-        let (stats, lists) = futures_util::future::join(stats, self.transaction.send_own(bricks, list)).await;
+        let stats = self.send_own(bricks, |target, number| target.stat(number, Dict::ABSENT));
+        let (stats, lists) = futures_util::future::join(stats, self.send_own(bricks, list)).await;
         let copies = stats.iter().zip(lists.iter()).filter_map(|((brick, stat), (_, list))| {
             let attributes = stat.and_then(attributes_in).ok()?;
             Some((brick, (Metadata::new(&attributes, list.and_then(xattrs_in).ok()?), attributes)))
@@ -219,51 +224,51 @@ impl MetadataRepair<'_> {
     }
 
     /// Makes the metadata of the good bricks equal. Returns whether it differed.
-    pub(super) async fn reconcile(self) -> Result<bool> {
-        let copies = self.copies(self.transaction.require_decodable()?).await;
+    pub(super) async fn reconcile_metadata(&self) -> Result<bool> {
+        let copies = self.metadata_copies(self.require_decodable()?).await;
         // The inode's lock does not keep another client from unlinking it.
-        if copies.len() < self.set.data_bricks()
-            && self.set.health(self.transaction.gfid()).await.absent().len() > self.set.redundancy()
+        if copies.len() < self.set().data_bricks()
+            && self.set().health(self.gfid()).await.absent().len() > self.set().redundancy()
         {
             return Err(Errno::STALE);
         }
-        let wanted = self.set.prevailing(&copies)?;
+        let wanted = self.set().prevailing(&copies)?;
         if copies.iter().all(|(_, copy)| copy.0 == wanted.0) {
             return Ok(false);
         }
-        self.transaction.prepare_repair(Change::Metadata).await?;
+        self.prepare_repair(Change::Metadata).await?;
         let mut done = BrickSet::NONE;
         for (brick, (own, _)) in &copies {
             if *own == wanted.0 || self.copy_metadata(*brick, own, wanted).await.is_ok() {
                 done = done.with(*brick);
             }
         }
-        self.transaction.confirm_repair(Change::Metadata, done).await.map(|()| true)
+        self.confirm_repair(Change::Metadata, done).await.map(|()| true)
     }
 
-    async fn set_attributes(self, brick: usize, like: &Iatt, valid: i32) -> Result<()> {
-        let gfid = self.transaction.gfid();
+    async fn set_attributes(&self, brick: usize, like: &Iatt, valid: i32) -> Result<()> {
+        let gfid = self.gfid();
         let request =
             Request::SetAttr(SetAttr { gfid, attributes: like.clone(), valid, ..SetAttr::default() });
-        self.transaction.heal_brick(brick, |target, number| target.address(number, request.clone())).await
+        self.heal_brick(brick, |target, number| target.address(number, request.clone())).await
     }
 
-    pub(super) async fn copy_times(self, brick: usize, like: &Iatt) -> Result<()> {
+    pub(super) async fn copy_times(&self, brick: usize, like: &Iatt) -> Result<()> {
         // SETATTR changes `trusted.glusterfs.mdata`, but does not create it. Upstream's client would create it
         // at its next lookup, with the time of the heal.
         if let Some(times) = self.stored_times().await {
             let create =
                 |target: &Target, number| target.set_xattr(number, brick::MDATA.as_bytes(), times.clone());
-            self.transaction.heal_brick(brick, create).await?;
+            self.heal_brick(brick, create).await?;
         }
         self.set_attributes(brick, like, SET_TIMES).await
     }
 
     /// The value of `trusted.glusterfs.mdata` on a brick with good metadata. Only a healer can read it.
-    async fn stored_times(self) -> Option<Value<'static>> {
-        let (gfid, sources) = (self.transaction.gfid(), self.transaction.found().sources(METADATA));
+    async fn stored_times(&self) -> Option<Value<'static>> {
+        let (gfid, sources) = (self.gfid(), self.found().sources(METADATA));
         let list = |_| Request::GetXattr(GetXattr { gfid, ..GetXattr::default() });
-        let answers = self.set.send(self.transaction.connected(), sources, &healer_caller(), list).await;
+        let answers = self.set().send(self.connected(), sources, &healer_caller(), list).await;
         answers.decoded::<Reply<'_, Values<'_>>>().iter().find_map(|(_, reply)| {
             Some(Value::Binary(reply.body.values.get(brick::MDATA)?.as_bytes()?.to_vec().into()))
         })
@@ -272,7 +277,7 @@ impl MetadataRepair<'_> {
     /// Changes one brick's metadata from `own` to `wanted`. The timestamps come last, so that an interrupted
     /// copy does not prevail.
     pub(super) async fn copy_metadata(
-        self,
+        &self,
         brick: usize,
         own: &Metadata,
         (wanted, attributes): &BrickCopy,
@@ -286,7 +291,7 @@ impl MetadataRepair<'_> {
         }
         for key in own.xattrs.keys() {
             if !wanted.xattrs.contains_key(key) {
-                self.transaction.heal_brick(brick, |target, number| target.remove_xattr(number, key)).await?;
+                self.heal_brick(brick, |target, number| target.remove_xattr(number, key)).await?;
             }
         }
         for (key, value) in &wanted.xattrs {
@@ -294,7 +299,7 @@ impl MetadataRepair<'_> {
             if has_other_owner || own.xattrs.get(key) != Some(value) {
                 let set =
                     |target: &Target, number| target.set_xattr(number, key, Value::Binary(value.into()));
-                self.transaction.heal_brick(brick, set).await?;
+                self.heal_brick(brick, set).await?;
             }
         }
         self.copy_times(brick, attributes).await

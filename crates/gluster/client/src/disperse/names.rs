@@ -1,10 +1,12 @@
 //! Name heal: has a name decided on which the bricks of its directory disagree, and applies the plan.
 
+use std::sync::Arc;
+
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::NameHeal;
+use super::DisperseSet;
 use super::claims::CONTENTS;
 use super::eager_lock::Access;
 use super::evidence::Entries;
@@ -27,65 +29,77 @@ pub struct HealedName {
     pub parked: Vec<Gfid>,
 }
 
-impl NameHeal<'_> {
-    pub(super) async fn settle_if_disputed(self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
-        let answers = self.set.ask_all(&Caller::default(), parent, &lookup_request(parent, name)).await;
-        if self.set.lookups().unanimous_name(&answers).is_none() {
+impl DisperseSet {
+    pub(super) async fn settle_if_disputed(self: &Arc<Self>, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+        let answers = self.ask_all(&Caller::default(), parent, &lookup_request(parent, name)).await;
+        if self.unanimous_name(&answers).is_none() {
             self.settle_name(parent, name).await?;
         }
         Ok(())
     }
 
     /// Leaves the disconnected bricks behind in a directory's version, so that none of their entries counts.
-    pub async fn outdate_absent_bricks(self, directory: Gfid) -> Result<(), Errno> {
-        self.set.join(directory, CONTENTS, Access::Write).await?.prepare_repair(Change::Data).await.map(drop)
+    pub async fn outdate_absent_bricks(self: &Arc<Self>, directory: Gfid) -> Result<(), Errno> {
+        self.join(directory, CONTENTS, Access::Write).await?.prepare_repair(Change::Data).await.map(drop)
     }
 
     /// Heals a file's metadata if the bricks differ in its mode. Each brick decides by itself whether it has a link
     /// file, so a conditional unlink would otherwise remove the good fragments and leave the stale ones.
-    pub(super) async fn agree_on_mode(self, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
-        let answers = self.set.ask_all(&Caller::default(), parent, &lookup_request(parent, name)).await;
+    pub(super) async fn agree_on_mode(self: &Arc<Self>, parent: Gfid, name: &[u8]) -> Result<(), Errno> {
+        let answers = self.ask_all(&Caller::default(), parent, &lookup_request(parent, name)).await;
         let found: Vec<Iatt> = answers.iter().filter_map(|(_, it)| it.and_then(attributes_in).ok()).collect();
         match found
             .iter()
             .find(|one| found.iter().any(|other| other.gfid == one.gfid && other.mode != one.mode))
         {
-            Some(disputed) => self.set.healer().heal_metadata(disputed.gfid).await,
+            Some(disputed) => self.heal_metadata(disputed.gfid).await,
             None => Ok(()),
         }
     }
 
     /// Locks a directory and heals one of its names. The caller holds no other lock of this layer.
-    pub(super) async fn settle_name(self, parent: Gfid, name: &[u8]) -> Result<HealedName, Errno> {
-        let transaction = self.set.join(parent, CONTENTS, Access::Write).await?;
-        let entries = self.entries(&transaction, name).await?;
-        let plan = self.dispute(&transaction, name, &entries).await?.decide(true)?;
+    pub(super) async fn settle_name(
+        self: &Arc<Self>,
+        parent: Gfid,
+        name: &[u8],
+    ) -> Result<HealedName, Errno> {
+        let transaction = self.join(parent, CONTENTS, Access::Write).await?;
+        let entries = self.brick_entries(&transaction, name).await?;
+        let plan = self.name_dispute(&transaction, name, &entries).await?.decide(true)?;
         if plan.first.is_empty() {
-            return self.apply(&transaction, name, &entries, &plan).await;
+            return self.apply_name_plan(&transaction, name, &entries, &plan).await;
         }
         drop(transaction);
         for (new_parent, new_name) in plan.first {
-            let other = self.set.join(new_parent, CONTENTS, Access::Write).await?;
+            let other = self.join(new_parent, CONTENTS, Access::Write).await?;
             let healed = self.heal_name(&other, &new_name).await;
             drop(other);
             if new_parent != parent {
                 // A crawl takes the dirty mark of a locked directory for a running transaction.
-                self.set.end_transaction(new_parent).await;
+                self.end_transaction(new_parent).await;
             }
             healed?;
         }
-        self.heal_name(&*self.set.join(parent, CONTENTS, Access::Write).await?, name).await
+        self.heal_name(&*self.join(parent, CONTENTS, Access::Write).await?, name).await
     }
 
     /// Heals a name in a locked directory. The old name of an interrupted rename is kept.
-    pub(super) async fn heal_name(self, transaction: &Transaction, name: &[u8]) -> Result<HealedName, Errno> {
-        let entries = self.entries(transaction, name).await?;
-        let plan = self.dispute(transaction, name, &entries).await?.decide(false)?;
-        self.apply(transaction, name, &entries, &plan).await
+    pub(super) async fn heal_name(
+        self: &Arc<Self>,
+        transaction: &Transaction,
+        name: &[u8],
+    ) -> Result<HealedName, Errno> {
+        let entries = self.brick_entries(transaction, name).await?;
+        let plan = self.name_dispute(transaction, name, &entries).await?.decide(false)?;
+        self.apply_name_plan(transaction, name, &entries, &plan).await
     }
 
     /// The entries of the bricks that give a definite answer. Enough good bricks must be among them.
-    pub(super) async fn entries(self, transaction: &Transaction, name: &[u8]) -> Result<Box<Entries>, Errno> {
+    pub(super) async fn brick_entries(
+        &self,
+        transaction: &Transaction,
+        name: &[u8],
+    ) -> Result<Box<Entries>, Errno> {
         transaction.require_readable().await?;
         let bricks = transaction.found().present().intersection(transaction.lock().holders());
         let request = |_: &Target, _| lookup_request(transaction.gfid(), name);
@@ -94,17 +108,17 @@ impl NameHeal<'_> {
         let entries: Box<Entries> =
             entries.filter(|(_, it)| matches!(it, Ok(_) | Err(Errno::NOENT | Errno::NODATA))).collect();
         let answered: BrickSet = entries.iter().map(|(brick, _)| *brick).collect();
-        if answered.intersection(transaction.good()).len() < self.set.data_bricks() {
+        if answered.intersection(transaction.good()).len() < self.data_bricks() {
             // The ENOENT of too few bricks does not show that the name or its directory is absent.
-            let errno = answers.error(self.set.data_bricks());
+            let errno = answers.error(self.data_bricks());
             return Err(if errno == Errno::NOENT { Errno::NOTCONN } else { errno });
         }
         Ok(entries)
     }
 
     /// Applies a plan to every brick that differs. A good brick on which that fails is dropped.
-    async fn apply(
-        self,
+    async fn apply_name_plan(
+        self: &Arc<Self>,
         transaction: &Transaction,
         name: &[u8],
         entries: &Entries,
@@ -126,8 +140,7 @@ impl NameHeal<'_> {
             transaction.prepare_repair(Change::Data).await?;
         }
         for (brick, entry) in entries {
-            let sink =
-                SinkEntry { set: self.set, transaction, brick: *brick, name, discarded: &plan.discarded };
+            let sink = SinkEntry { set: self, transaction, brick: *brick, name, discarded: &plan.discarded };
             if !is_right(entry) && sink.replace(entry, wanted, &mut healed.parked).await.is_ok() {
                 healed.settled = healed.settled.with(*brick);
             }

@@ -9,11 +9,11 @@ use gluster_format::open_flags::{CREATION_FLAGS, O_ACCMODE, O_APPEND, O_RDWR, O_
 use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
+use super::DisperseSet;
 use super::answers::{Answers, success};
 use super::claims::ATTRIBUTES;
 use super::eager_lock::Access;
 use super::target::Target;
-use super::{Descriptors, DisperseSet};
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
@@ -132,12 +132,10 @@ impl DisperseSet {
     pub fn check_locks(&self, gfid: Gfid, fd: i64) -> Result<()> {
         self.target_of(gfid, fd).map(drop)
     }
-}
 
-impl Descriptors<'_> {
     /// Wraps the descriptors that the bricks returned. They are closed unless the file is registered.
     pub(super) fn new_file(
-        self,
+        &self,
         (gfid, opener, flags): (Gfid, &Caller<'_>, OpenFlags),
         connected: &ConnectionSnapshot,
         fds: impl IntoIterator<Item = (usize, i64)>,
@@ -146,7 +144,7 @@ impl Descriptors<'_> {
             gfid,
             flags,
             opener: opener.credentials(),
-            transport: Arc::clone(&self.set.transport),
+            transport: Arc::clone(&self.transport),
             state: Mutex::default(),
         };
         self.add_descriptors(&file, connected, fds);
@@ -154,13 +152,13 @@ impl Descriptors<'_> {
     }
 
     fn add_descriptors(
-        self,
+        &self,
         file: &OpenFile,
         connected: &ConnectionSnapshot,
         fds: impl IntoIterator<Item = (usize, i64)>,
     ) {
         for (brick, fd) in fds {
-            let (number, descriptor) = (self.set.numbers[brick], (connected.connections[brick], fd));
+            let (number, descriptor) = (self.numbers[brick], (connected.connections[brick], fd));
             if file.fd(number) == ANONYMOUS_FD {
                 file.state.lock().descriptors.insert(number, descriptor);
             } else {
@@ -170,27 +168,27 @@ impl Descriptors<'_> {
     }
 
     /// Returns the descriptor by which DHT refers to a file, unless the set's `connection` has ended.
-    pub(super) fn register(self, file: OpenFile, connection: Option<u32>) -> Result<i64> {
-        ensure(self.set.connection() == connection, Errno::NOTCONN)?;
-        let fd = self.set.new_fd();
-        self.set.files.0.lock().insert((file.gfid, fd), Arc::new(file));
+    pub(super) fn register_file(&self, file: OpenFile, connection: Option<u32>) -> Result<i64> {
+        ensure(self.connection() == connection, Errno::NOTCONN)?;
+        let fd = self.new_fd();
+        self.files.0.lock().insert((file.gfid, fd), Arc::new(file));
         Ok(fd)
     }
 
-    async fn open_on(self, file: &OpenFile, on: BrickSet, caller: &Caller<'_>, flags: OpenFlags) -> Answers {
-        let connected = self.set.snapshot();
+    async fn open_on(&self, file: &OpenFile, on: BrickSet, caller: &Caller<'_>, flags: OpenFlags) -> Answers {
+        let connected = self.snapshot();
         let request = |_| Request::Open(Open { gfid: file.gfid, flags, ..Open::default() });
-        let answers = self.set.send(&connected, on, caller, request).await;
+        let answers = self.send(&connected, on, caller, request).await;
         let replies: Vec<(usize, Reply<'_, OpenedFd>)> = answers.decoded();
         self.add_descriptors(file, &connected, replies.iter().map(|(brick, reply)| (*brick, reply.body.fd)));
         answers
     }
 
-    pub(super) async fn open(self, caller: &Caller<'_>, open: &Open<'_>) -> Result<RawReply> {
-        let (connection, flags) = (self.set.connection(), brick_flags(open.flags));
-        let new_file = || self.new_file((open.gfid, caller, open.flags), &self.set.snapshot(), []);
+    pub(super) async fn open(self: &Arc<Self>, caller: &Caller<'_>, open: &Open<'_>) -> Result<RawReply> {
+        let (connection, flags) = (self.connection(), brick_flags(open.flags));
+        let new_file = || self.new_file((open.gfid, caller, open.flags), &self.snapshot(), []);
         let mut file = new_file();
-        let (all, needed) = (self.set.all(), self.set.data_bricks());
+        let (all, needed) = (self.all(), self.data_bricks());
         let mut answers = self.open_on(&file, all, caller, flags).await;
         if answers.require(needed) == Err(Errno::ACCES) && open.flags & O_ACCMODE == O_WRONLY {
             // The caller may write but not read. Only this layer reads through the descriptors.
@@ -200,29 +198,29 @@ impl Descriptors<'_> {
         }
         answers.require(needed)?;
         Box::pin(self.refuse_if_removed(open.gfid, &answers)).await?;
-        let fd = self.register(file, connection)?;
+        let fd = self.register_file(file, connection)?;
         self.truncate_if_asked(caller, open.gfid, fd, open.flags).await?;
         Ok(success(OpenedFd { fd }))
     }
 
     /// Fails with ESTALE if an unlink has overtaken an OPEN on so many good bricks that the file cannot be read. The
     /// bricks that have opened it may include stale ones.
-    async fn refuse_if_removed(self, gfid: Gfid, answers: &Answers) -> Result<()> {
+    async fn refuse_if_removed(self: &Arc<Self>, gfid: Gfid, answers: &Answers) -> Result<()> {
         let absent = answers.failed_with(Errno::STALE).union(answers.failed_with(Errno::NOENT));
         if absent.is_empty() {
             return Ok(());
         }
-        let good = match self.set.join(gfid, ATTRIBUTES, Access::Read).await {
+        let good = match self.join(gfid, ATTRIBUTES, Access::Read).await {
             Ok(transaction) => transaction.good(),
             Err(errno) => return ensure(errno != Errno::STALE, errno),
         };
         let kept = good.difference(absent);
-        ensure(kept == good || kept.len() >= self.set.data_bricks(), Errno::STALE)
+        ensure(kept == good || kept.len() >= self.data_bricks(), Errno::STALE)
     }
 
     /// Applies `O_TRUNC` to a file that was just opened. Closes it on failure.
     pub(super) async fn truncate_if_asked(
-        self,
+        self: &Arc<Self>,
         caller: &Caller<'_>,
         gfid: Gfid,
         fd: i64,
@@ -232,42 +230,42 @@ impl Descriptors<'_> {
             return Ok(());
         }
         let through = flags.intersects(O_ACCMODE).then_some(fd);
-        let truncated = self.set.io().truncate(caller, gfid, through, 0).await;
+        let truncated = self.truncate(caller, gfid, through, 0).await;
         if truncated.is_err() {
             self.release(gfid, fd).await?;
         }
         truncated.map(drop)
     }
 
-    pub(super) async fn release(self, gfid: Gfid, fd: i64) -> Result<RawReply> {
-        self.set.end_transaction(gfid).await;
-        let file = self.set.files.0.lock().remove(&(gfid, fd));
+    pub(super) async fn release(&self, gfid: Gfid, fd: i64) -> Result<RawReply> {
+        self.end_transaction(gfid).await;
+        let file = self.files.0.lock().remove(&(gfid, fd));
         file.map(|_| success(())).ok_or(Errno::BADF)
     }
 
     /// Opens a file on the connected bricks that do not have it open, and gives them its POSIX locks.
-    pub(super) async fn reopen_file(self, file: &OpenFile) {
-        let holders = self.set.all().filter(|brick| file.fd(self.set.numbers[*brick]) != ANONYMOUS_FD);
-        let up = self.set.snapshot().still_connected();
+    pub(super) async fn reopen_file(&self, file: &OpenFile) {
+        let holders = self.all().filter(|brick| file.fd(self.numbers[*brick]) != ANONYMOUS_FD);
+        let up = self.snapshot().still_connected();
         let flags = brick_flags(file.flags) & !CREATION_FLAGS;
         let as_root = self.open_on(file, up.difference(holders), &Caller::default(), flags).await;
         let as_user = self.open_on(file, as_root.failed_with(Errno::ACCES), &file.opener, flags).await;
         let opened = as_root.succeeded().union(as_user.succeeded());
-        self.set.posix_locks().retake_locks(file, holders, opened).await;
+        self.retake_locks(file, holders, opened).await;
     }
 
     /// Reopens all files on the bricks that have reconnected.
-    pub async fn reopen(self) {
-        let files: Vec<Arc<OpenFile>> = self.set.files.0.lock().values().cloned().collect();
+    pub async fn reopen_files(&self) {
+        let files: Vec<Arc<OpenFile>> = self.files.0.lock().values().cloned().collect();
         for file in files {
             self.reopen_file(&file).await;
         }
     }
 
     /// Takes over the descriptor `fd` from the same set in the previous graph. Returns false if it is closed.
-    pub async fn adopt(self, before: &DisperseSet, gfid: Gfid, fd: i64) -> bool {
+    pub async fn adopt_file(&self, before: &DisperseSet, gfid: Gfid, fd: i64) -> bool {
         let Some(file) = before.files.0.lock().remove(&(gfid, fd)) else { return false };
-        self.set.files.0.lock().insert((gfid, fd), Arc::clone(&file));
+        self.files.0.lock().insert((gfid, fd), Arc::clone(&file));
         self.reopen_file(&file).await;
         true
     }

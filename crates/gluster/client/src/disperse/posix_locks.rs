@@ -6,7 +6,7 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{FGetXattr, Flush, Lk, LockCommand, LockKind, LockRange, Reply, Request};
 use gluster_format::rpc::Caller;
 
-use super::PosixLocks;
+use super::DisperseSet;
 use super::answers::Answers;
 use super::open_files::OpenFile;
 use super::target::Target;
@@ -14,9 +14,9 @@ use crate::brick_set::BrickSet;
 use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata, rollback, subtract};
 use crate::{Errno, RawReply, Result};
 
-impl PosixLocks<'_> {
-    async fn send_lock(
-        self,
+impl DisperseSet {
+    async fn send_posix_lock(
+        &self,
         file: &OpenFile,
         bricks: BrickSet,
         caller: &Caller<'_>,
@@ -25,47 +25,47 @@ impl PosixLocks<'_> {
         xdata: &Dict<'_>,
     ) -> Answers {
         let request = |brick: usize| {
-            let (gfid, fd, range) = (file.gfid(), file.fd(self.set.numbers[brick]), range.clone());
+            let (gfid, fd, range) = (file.gfid(), file.fd(self.numbers[brick]), range.clone());
             Request::Lk(Lk { gfid, fd, command, kind: range.kind, range, xdata: xdata.clone() })
         };
-        self.set.send(&self.set.snapshot(), bricks, caller, request).await
+        self.send(&self.snapshot(), bricks, caller, request).await
     }
 
     /// Asks one brick after the other. All clients use the same order, so they cannot deadlock. Unlocks go in
     /// reverse, so a client that gets the first brick finds the others free. As on a replica set, a request blocks only
     /// while no brick has granted it.
-    pub(super) async fn posix_lock(self, caller: &Caller<'_>, lock: &Lk<'_>) -> Result<RawReply> {
-        let file = self.set.files.get(lock.gfid, lock.fd).ok_or(Errno::BADFD)?;
+    pub(super) async fn posix_lock(&self, caller: &Caller<'_>, lock: &Lk<'_>) -> Result<RawReply> {
+        let file = self.files.get(lock.gfid, lock.fd).ok_or(Errno::BADFD)?;
         let range = LockRange { owner: lock.range.owner.to_vec().into(), ..lock.range };
         let is_unlock = range.kind == LockKind::Unlock as u32;
         let is_test = lock.command == LockCommand::Get as u32;
-        let mut order: Vec<usize> = self.set.all().iter().collect();
+        let mut order: Vec<usize> = self.all().iter().collect();
         if is_unlock {
             order.reverse();
-            self.record_lock(&file, &range);
+            self.record_posix_lock(&file, &range);
         }
         let (mut answers, mut refusal): (Answers, Option<Errno>) = Default::default();
         for brick in order {
             let may_block = lock.command != LockCommand::SetWait as u32 || answers.succeeded().is_empty();
             let command = if may_block { lock.command } else { LockCommand::Set as u32 };
             let one = BrickSet::one(brick);
-            answers.extend(self.send_lock(&file, one, caller, command, &range, &lock.xdata).await);
+            answers.extend(self.send_posix_lock(&file, one, caller, command, &range, &lock.xdata).await);
             refusal =
                 [Errno::AGAIN, Errno::INTR].into_iter().find(|it| answers.failed_with(*it).contains(brick));
             if refusal.is_some() {
                 break;
             }
         }
-        let granted = refusal.map_or_else(|| answers.require(self.set.data_bricks()), Err);
+        let granted = refusal.map_or_else(|| answers.require(self.data_bricks()), Err);
         match granted {
             _ if is_unlock || is_test => {}
-            Ok(_) => self.record_lock(&file, &range),
+            Ok(_) => self.record_posix_lock(&file, &range),
             Err(_) => {
                 let held: Vec<LockRange<'static>> =
-                    self.set.files.of(lock.gfid).iter().flat_map(|file| file.locks()).collect();
+                    self.files.of(lock.gfid).iter().flat_map(|file| file.locks()).collect();
                 for step in rollback(&held, &range) {
                     let (granted, command) = (answers.succeeded(), LockCommand::Set as u32);
-                    self.send_lock(&file, granted, caller, command, &step, &Dict::default()).await;
+                    self.send_posix_lock(&file, granted, caller, command, &step, &Dict::default()).await;
                 }
             }
         }
@@ -77,8 +77,8 @@ impl PosixLocks<'_> {
     }
 
     /// Replaces what the range's owner held on its bytes, through any open file of the inode.
-    fn record_lock(self, through: &Arc<OpenFile>, range: &LockRange<'static>) {
-        for file in self.set.files.of(through.gfid()) {
+    fn record_posix_lock(&self, through: &Arc<OpenFile>, range: &LockRange<'static>) {
+        for file in self.files.of(through.gfid()) {
             let is_held = Arc::ptr_eq(&file, through) && range.kind != LockKind::Unlock as u32;
             file.change_locks(|locks| {
                 *locks = subtract(locks, range);
@@ -89,22 +89,23 @@ impl PosixLocks<'_> {
 
     /// Gives a file's locks to the bricks that have `reopened` it. If the `holders` that never lost them are too
     /// few, another client may have a lock by now, or may have had it.
-    pub(super) async fn retake_locks(self, file: &OpenFile, holders: BrickSet, reopened: BrickSet) {
-        let is_exclusive = holders.len() >= self.set.data_bricks();
+    pub(super) async fn retake_locks(&self, file: &OpenFile, holders: BrickSet, reopened: BrickSet) {
+        let is_exclusive = holders.len() >= self.data_bricks();
         let xdata = retake_xdata(is_exclusive);
         for range in file.locks().iter().filter(|_| !reopened.is_empty()) {
             let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
             let mut refusing = reopened;
             for _ in 0..RETAKE_ATTEMPTS {
-                let answers =
-                    self.send_lock(file, refusing, &caller, LockCommand::Set as u32, range, &xdata).await;
+                let answers = self
+                    .send_posix_lock(file, refusing, &caller, LockCommand::Set as u32, range, &xdata)
+                    .await;
                 refusing = answers.failed_with(Errno::AGAIN);
                 if refusing.is_empty() {
                     break;
                 }
-                let _ = self.set.transport.sleep(RETAKE_PAUSE).await;
+                let _ = self.transport.sleep(RETAKE_PAUSE).await;
             }
-            let is_doubtful = self.set.options.has_strict_locks || !refusing.is_empty();
+            let is_doubtful = self.options.has_strict_locks || !refusing.is_empty();
             if is_doubtful && !is_exclusive {
                 file.lose_locks();
             }
@@ -112,8 +113,8 @@ impl PosixLocks<'_> {
     }
 
     /// Releases the caller's locks on a file, as close(2) does.
-    pub(super) async fn flush(self, caller: &Caller<'_>, flush: &Flush<'_>) -> Result<RawReply> {
-        let set = self.set;
+    pub(super) async fn flush(&self, caller: &Caller<'_>, flush: &Flush<'_>) -> Result<RawReply> {
+        let set = self;
         for file in set.files.of(flush.gfid) {
             file.change_locks(|locks| locks.retain(|lock| lock.owner != caller.lock_owner));
         }
@@ -124,11 +125,11 @@ impl PosixLocks<'_> {
     }
 
     /// Passes the cancellation of a blocked lock request to all bricks, one of which has the request.
-    pub(super) async fn interrupt_lock(self, caller: &Caller<'_>, get: &FGetXattr<'_>) -> Result<RawReply> {
-        let target = Target::new(get.gfid, self.set.files.get(get.gfid, get.fd));
+    pub(super) async fn interrupt_lock(&self, caller: &Caller<'_>, get: &FGetXattr<'_>) -> Result<RawReply> {
+        let target = Target::new(get.gfid, self.files.get(get.gfid, get.fd));
         let request = |brick: usize| {
-            Request::FGetXattr(FGetXattr { fd: target.fd(self.set.numbers[brick]), ..get.clone() })
+            Request::FGetXattr(FGetXattr { fd: target.fd(self.numbers[brick]), ..get.clone() })
         };
-        self.set.send(&self.set.snapshot(), self.set.all(), caller, request).await.take_success(1)
+        self.send(&self.snapshot(), self.all(), caller, request).await.take_success(1)
     }
 }

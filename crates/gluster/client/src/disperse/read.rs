@@ -1,6 +1,7 @@
 //! Reads a file: fetches fragments, decodes them, and checks them against a spare one.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
@@ -10,12 +11,13 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Xdr;
 
+use super::DisperseSet;
 use super::answers::{Answers, success};
 use super::claims::CONTENTS;
 use super::eager_lock::Access;
 use super::stripes::{self, Findings};
 use super::target::Target;
-use super::{DisperseSet, FileIo, StripeReader};
+use super::transaction::Transaction;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::{Errno, RawReply, Result};
@@ -62,9 +64,9 @@ impl DisperseSet {
     }
 }
 
-impl StripeReader<'_> {
-    pub(super) async fn fetch(
-        self,
+impl Transaction {
+    pub(super) async fn fetch_fragments(
+        &self,
         target: &Target,
         caller: &Caller<'_>,
         bricks: BrickSet,
@@ -73,37 +75,37 @@ impl StripeReader<'_> {
         let offset = stripes.start * CHUNK_BYTES as u64;
         let length = (stripes.end - stripes.start) as usize * CHUNK_BYTES;
         let request = |brick: usize| {
-            let (gfid, fd) = (target.gfid(), target.fd(self.set.numbers[brick]));
+            let (gfid, fd) = (target.gfid(), target.fd(self.set().numbers[brick]));
             Request::Read(Read { gfid, fd, offset, size: length as u32, ..Read::default() })
         };
-        let answers = self.set.send(self.transaction.connected(), bricks, caller, request).await;
+        let answers = self.set().send(self.connected(), bricks, caller, request).await;
         Fetched { answers, length }
     }
 
     /// Appends whole stripes of a file to `data`. Returns a brick's attributes, and what the spare fragments
     /// showed. Torn stripes that were not known before are among the findings, and not an error.
     async fn decode_stripes(
-        self,
+        &self,
         target: &Target,
         caller: &Caller<'_>,
         stripes: &Range<u64>,
         data: &mut Vec<u8>,
     ) -> Result<(Iatt, Findings)> {
-        let allowed = self.set.options.read_mask.unwrap_or_else(|| self.set.all());
-        let good = self.transaction.require_decodable()?.intersection(allowed);
-        if good.len() < self.set.data_bricks() || !self.transaction.contents().is_readable(stripes) {
+        let allowed = self.set().options.read_mask.unwrap_or_else(|| self.set().all());
+        let good = self.require_decodable()?.intersection(allowed);
+        if good.len() < self.set().data_bricks() || !self.contents().is_readable(stripes) {
             return Err(Errno::IO);
         }
-        let order = self.set.read_order(&self.transaction.gfid(), good);
-        let first: BrickSet = order.into_iter().take(self.set.data_bricks() + 1).collect();
+        let order = self.set().read_order(&self.gfid(), good);
+        let first: BrickSet = order.into_iter().take(self.set().data_bricks() + 1).collect();
         let (start, mut untried) = (data.len(), good.difference(first));
-        let mut fetched = self.fetch(target, caller, first, stripes).await;
+        let mut fetched = self.fetch_fragments(target, caller, first, stripes).await;
         loop {
-            if untried.is_empty() || fetched.require(self.set.data_bricks() + 1).is_ok() {
-                fetched.require(self.set.data_bricks())?;
+            if untried.is_empty() || fetched.require(self.set().data_bricks() + 1).is_ok() {
+                fetched.require(self.set().data_bricks())?;
                 data.truncate(start);
-                let is_clean = self.transaction.found().is_clean();
-                let mut findings = stripes::decode(self.set.code(), &fetched.fragments(), is_clean, data);
+                let is_clean = self.found().is_clean();
+                let mut findings = stripes::decode(self.set().code(), &fetched.fragments(), is_clean, data);
                 if untried.is_empty() || findings == Findings::default() {
                     if !findings.torn.is_empty() {
                         Box::pin(self.ask_spare_witnesses(stripes.start, &mut findings, &mut data[start..]))
@@ -113,35 +115,35 @@ impl StripeReader<'_> {
                     return Ok((replies.swap_remove(0).1.attributes, findings));
                 }
             }
-            let more = self.fetch(target, caller, std::mem::take(&mut untried), stripes).await;
+            let more = self.fetch_fragments(target, caller, std::mem::take(&mut untried), stripes).await;
             fetched.answers.extend(more.answers);
         }
     }
 
     /// Reads one stripe that is about to be changed in part.
-    pub(super) async fn read_stripe(self, target: &Target, stripe: u64) -> Result<Vec<u8>> {
-        if let Some((_, data)) = self.transaction.contents().tail.take_if(|(cached, _)| *cached == stripe) {
+    pub(super) async fn read_stripe(&self, target: &Target, stripe: u64) -> Result<Vec<u8>> {
+        if let Some((_, data)) = self.contents().tail.take_if(|(cached, _)| *cached == stripe) {
             return Ok(data);
         }
         let (stripes, mut data) = (stripe..stripe + 1, Vec::new());
         let (_, findings) = self.decode_stripes(target, &Caller::default(), &stripes, &mut data).await?;
         if findings != Findings::default() {
-            Box::pin(self.transaction.repairer().repair(&stripes, BrickSet::NONE)).await?;
+            Box::pin(self.repair_stripes(&stripes, BrickSet::NONE)).await?;
         }
         if findings.torn.is_empty() { Ok(data) } else { Err(Errno::IO) }
     }
 
     /// The first stripe at or after `stripe` that is data, or a hole if `finds_hole`. A stripe is a hole only if
     /// it is one on all good bricks.
-    pub(super) async fn seek_stripe(self, stripe: u64, finds_hole: bool) -> Result<u64> {
-        let (gfid, offset) = (self.transaction.gfid(), stripe * CHUNK_BYTES as u64);
+    pub(super) async fn seek_stripe(&self, stripe: u64, finds_hole: bool) -> Result<u64> {
+        let (gfid, offset) = (self.gfid(), stripe * CHUNK_BYTES as u64);
         let request = |target: &Target, number: usize| {
             let (fd, what) = (target.fd(number), finds_hole.into());
             Request::Seek(Seek { gfid, fd, offset, what, ..Seek::default() })
         };
-        let answers = self.transaction.send_own(self.transaction.require_decodable()?, request).await;
-        if answers.succeeded().union(answers.failed_with(Errno::NXIO)).len() < self.set.data_bricks() {
-            return Err(answers.error(self.set.data_bricks()));
+        let answers = self.send_own(self.require_decodable()?, request).await;
+        if answers.succeeded().union(answers.failed_with(Errno::NXIO)).len() < self.set().data_bricks() {
+            return Err(answers.error(self.set().data_bricks()));
         }
         let offsets =
             answers.decoded::<Reply<'_, SeekOffset>>().into_iter().map(|(_, reply)| reply.body.offset);
@@ -153,24 +155,24 @@ impl StripeReader<'_> {
     }
 }
 
-impl FileIo<'_> {
-    pub(super) async fn read(self, caller: &Caller<'_>, read: &Read<'_>) -> Result<RawReply> {
-        let target = self.set.target_of(read.gfid, read.fd)?;
+impl DisperseSet {
+    pub(super) async fn read(self: &Arc<Self>, caller: &Caller<'_>, read: &Read<'_>) -> Result<RawReply> {
+        let target = self.target_of(read.gfid, read.fd)?;
         let wanted_end = read.offset.saturating_add(read.size.clamp(1, READ_BYTES_MAX).into());
         let transaction =
-            self.set.join(read.gfid, self.set.stripes_of(read.offset..wanted_end), Access::Read).await?;
+            self.join(read.gfid, self.stripes_of(read.offset..wanted_end), Access::Read).await?;
         let (good, size) = (transaction.require_readable().await?, transaction.size());
         let mut header = ReadReply { xdata: Dict::ABSENT, ..ReadReply::default() };
         if read.offset >= size || read.size == 0 {
             let (_, fragment) = transaction.found().fragments(good).next().ok_or(Errno::IO)?;
-            header.attributes = self.set.file_attributes(fragment.attributes.clone(), size);
+            header.attributes = self.file_attributes(fragment.attributes.clone(), size);
             return Ok(RawReply::encode(&header));
         }
         // The stripes are decoded into the reply, and its header then overwrites what precedes the offset.
         let end = wanted_end.min(size);
-        let (stripes, mut record) = (self.set.stripes_of(read.offset..end), RawReply::encode(&header).record);
+        let (stripes, mut record) = (self.stripes_of(read.offset..end), RawReply::encode(&header).record);
         let (attributes, findings) =
-            transaction.reader().decode_stripes(&target, caller, &stripes, &mut record).await?;
+            transaction.decode_stripes(&target, caller, &stripes, &mut record).await?;
         drop(transaction);
         if findings != Findings::default() {
             // If the repair fails, the next read finds the same.
@@ -178,27 +180,26 @@ impl FileIo<'_> {
         }
         ensure(findings.torn.is_empty(), Errno::IO)?;
         header.size = (end - read.offset) as u32;
-        (header.result, header.attributes) = (header.size as i32, self.set.file_attributes(attributes, size));
-        let (results, mut bytes) = ((read.offset % self.set.stripe_bytes()) as usize, Vec::new());
+        (header.result, header.attributes) = (header.size as i32, self.file_attributes(attributes, size));
+        let (results, mut bytes) = ((read.offset % self.stripe_bytes()) as usize, Vec::new());
         header.write(&mut bytes);
         record[results..][..bytes.len()].copy_from_slice(&bytes);
         record.truncate(results + bytes.len() + header.size as usize);
         Ok(RawReply { record, results })
     }
 
-    async fn repair_after_read(self, gfid: Gfid, stripes: Range<u64>) -> Result<()> {
-        let transaction = self.set.join(gfid, stripes.clone(), Access::Write).await?;
-        transaction.repairer().repair(&stripes, BrickSet::NONE).await.map(drop)
+    async fn repair_after_read(self: &Arc<Self>, gfid: Gfid, stripes: Range<u64>) -> Result<()> {
+        let transaction = self.join(gfid, stripes.clone(), Access::Write).await?;
+        transaction.repair_stripes(&stripes, BrickSet::NONE).await.map(drop)
     }
 
-    pub(super) async fn seek(self, seek: &Seek<'_>) -> Result<RawReply> {
-        let transaction = self.set.join(seek.gfid, CONTENTS, Access::Read).await?;
+    pub(super) async fn seek(self: &Arc<Self>, seek: &Seek<'_>) -> Result<RawReply> {
+        let transaction = self.join(seek.gfid, CONTENTS, Access::Read).await?;
         transaction.require_readable().await?;
         let (size, finds_hole) = (transaction.size(), seek.what == 1);
         ensure(seek.offset < size, Errno::NXIO)?;
-        let stripe =
-            transaction.reader().seek_stripe(seek.offset / self.set.stripe_bytes(), finds_hole).await?;
-        match stripe.saturating_mul(self.set.stripe_bytes()).clamp(seek.offset, size) {
+        let stripe = transaction.seek_stripe(seek.offset / self.stripe_bytes(), finds_hole).await?;
+        match stripe.saturating_mul(self.stripe_bytes()).clamp(seek.offset, size) {
             offset if offset == size && !finds_hole => Err(Errno::NXIO),
             offset => Ok(success(SeekOffset { offset })),
         }

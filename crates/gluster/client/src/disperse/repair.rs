@@ -9,7 +9,7 @@ use gluster_format::fop::{Reply, Request, Write};
 use super::read::Fetched;
 use super::stripes::{self, Findings, Fragments};
 use super::transaction::Change;
-use super::{StripeReader, StripeRepair};
+use super::transaction::Transaction;
 use crate::Result;
 use crate::brick_set::BrickSet;
 use crate::healer_client::healer_caller;
@@ -57,23 +57,23 @@ impl Verdict {
     }
 }
 
-impl StripeRepair<'_> {
+impl Transaction {
     /// Writes part of a fragment, from chunk `first` on. Returns whether the brick has taken all of it.
-    async fn write_chunks(self, brick: usize, first: u64, bytes: &[u8]) -> bool {
-        let target = self.set.writable_target(self.transaction.gfid());
-        let (gfid, fd, size) = (target.gfid(), target.fd(self.set.numbers[brick]), bytes.len() as u32);
+    async fn write_chunks(&self, brick: usize, first: u64, bytes: &[u8]) -> bool {
+        let target = self.set().writable_target(self.gfid());
+        let (gfid, fd, size) = (target.gfid(), target.fd(self.set().numbers[brick]), bytes.len() as u32);
         let request = |_| {
             Request::Write(Write { gfid, fd, offset: first * CHUNK_BYTES as u64, size, ..Write::default() })
         };
-        let (connected, one) = (self.transaction.connected(), BrickSet::one(brick));
+        let (connected, one) = (self.connected(), BrickSet::one(brick));
         let answers =
-            self.set.send_with(connected, one, &healer_caller(), &[bytes.to_vec().into()], request).await;
+            self.set().send_with(connected, one, &healer_caller(), &[bytes.to_vec().into()], request).await;
         answers.decoded::<Reply<'_, ()>>().iter().any(|(_, reply)| reply.result as u32 == size)
     }
 
     /// Writes the fragments of `data`, from stripe `first` on, to `bricks`. Returns those that succeeded.
-    pub(super) async fn rewrite(self, first: u64, data: &[u8], bricks: BrickSet) -> BrickSet {
-        let fragments = self.set.encode_for(bricks, data);
+    pub(super) async fn rewrite_stripes(&self, first: u64, data: &[u8], bricks: BrickSet) -> BrickSet {
+        let fragments = self.set().encode_for(bricks, data);
         let writes = bricks.iter().zip(&fragments).map(|(brick, it)| self.write_chunks(brick, first, it));
         let outcomes = bricks.iter().zip(join_all(writes).await);
         outcomes.filter(|(_, is_done)| *is_done).map(|(brick, _)| brick).collect()
@@ -82,18 +82,18 @@ impl StripeRepair<'_> {
     /// Gives `changed` the stripes that `unchanged` have, except the torn ones, which would then look whole. Returns
     /// whether that has succeeded on all.
     pub(super) async fn restore_from(
-        self,
+        &self,
         unchanged: BrickSet,
         stripes: &Range<u64>,
         changed: BrickSet,
     ) -> bool {
-        let is_whole = |stripe: &u64| !self.transaction.contents().journal.is_torn(&(*stripe..stripe + 1));
+        let is_whole = |stripe: &u64| !self.contents().journal.is_torn(&(*stripe..stripe + 1));
         for run in stripes::runs(stripes.clone().filter(is_whole)) {
-            let fetched = self.transaction.reader().fetch_own(unchanged, &run).await;
+            let fetched = self.fetch_own(unchanged, &run).await;
             let mut data: Vec<u8> = Vec::new();
-            if fetched.require(self.set.data_bricks()).is_err()
-                || !stripes::decode(self.set.code(), &fetched.fragments(), false, &mut data).torn.is_empty()
-                || self.rewrite(run.start, &data, changed).await != changed
+            if fetched.require(self.set().data_bricks()).is_err()
+                || !stripes::decode(self.set().code(), &fetched.fragments(), false, &mut data).torn.is_empty()
+                || self.rewrite_stripes(run.start, &data, changed).await != changed
             {
                 return false;
             }
@@ -104,12 +104,12 @@ impl StripeRepair<'_> {
     /// Makes the fragments on `bricks` fit a verdict, given what they have at `present`. Returns the bricks that
     /// fit now, and the number of bytes written.
     pub(super) async fn rewrite_fragments(
-        self,
+        &self,
         verdict: &Verdict,
         present: &Fragments<'_>,
         bricks: BrickSet,
     ) -> (BrickSet, u64) {
-        let wanted = self.set.encode_for(bricks, &verdict.data);
+        let wanted = self.set().encode_for(bricks, &verdict.data);
         let mut writes: Vec<(usize, u64, &[u8])> = Vec::new();
         for (brick, wanted) in bricks.iter().zip(&wanted) {
             let own = present.iter().find(|(other, _)| *other == brick).map(|(_, bytes)| *bytes);
@@ -129,31 +129,32 @@ impl StripeRepair<'_> {
     }
 
     /// Adds the torn stripes of a verdict to the transaction's journal, and logs the new ones.
-    pub(super) async fn record_torn(self, verdict: &Verdict) {
+    pub(super) async fn record_torn(&self, verdict: &Verdict) {
         let torn: Vec<Range<u64>> = verdict.torn_stripes().collect();
-        let is_new = torn.iter().any(|torn| !self.transaction.contents().journal.is_torn(torn));
-        torn.iter().for_each(|torn| self.transaction.contents().journal.add_torn(torn.clone()));
+        let is_new = torn.iter().any(|torn| !self.contents().journal.is_torn(torn));
+        torn.iter().for_each(|torn| self.contents().journal.add_torn(torn.clone()));
         if let (true, Some(first), Some(last)) = (is_new, torn.first(), torn.last()) {
-            let (start, end) = (first.start * self.set.stripe_bytes(), last.end * self.set.stripe_bytes());
+            let (start, end) =
+                (first.start * self.set().stripe_bytes(), last.end * self.set().stripe_bytes());
             let what = format!("the fragments of bytes {start} to {} contradict each other", end - 1);
-            self.set.report(self.transaction.gfid(), self.transaction.good(), &what).await;
+            self.set().report(self.gfid(), self.good(), &what).await;
         }
     }
 
     /// Checks stripes on all good bricks, repairs those that are outvoted, and copies the stripes to `sinks`,
     /// where they are holes. The caller has claimed the stripes for writing.
-    pub(super) async fn repair(self, stripes: &Range<u64>, sinks: BrickSet) -> Result<Repaired> {
-        let (set, transaction) = (self.set, self.transaction);
+    pub(super) async fn repair_stripes(&self, stripes: &Range<u64>, sinks: BrickSet) -> Result<Repaired> {
+        let (set, transaction) = (self.set(), self);
         let good = transaction.require_decodable()?;
         let stripes = transaction.within_file(stripes);
         if stripes.is_empty() {
             return Ok(Repaired { sinks, copied_bytes: 0 });
         }
-        let fetched = transaction.reader().fetch_own(good, &stripes).await;
+        let fetched = transaction.fetch_own(good, &stripes).await;
         let read = fetched.require(set.data_bricks())?;
         let (fragments, mut data) = (fetched.fragments(), Vec::new());
         let mut findings = stripes::decode(set.code(), &fragments, transaction.found().is_clean(), &mut data);
-        Box::pin(transaction.reader().ask_spare_witnesses(stripes.start, &mut findings, &mut data)).await;
+        Box::pin(transaction.ask_spare_witnesses(stripes.start, &mut findings, &mut data)).await;
         let Findings { wrong, mut torn } = findings;
         let known = transaction.contents().journal.torn_within(&stripes);
         if read.len() == set.data_bricks() {
@@ -187,16 +188,14 @@ impl StripeRepair<'_> {
         let (sinks, copied_bytes) = self.rewrite_fragments(&verdict, &[], sinks).await;
         Ok(Repaired { sinks, copied_bytes })
     }
-}
 
-impl StripeReader<'_> {
-    pub(super) async fn fetch_own(self, bricks: BrickSet, stripes: &Range<u64>) -> Fetched {
-        self.fetch(&self.set.target(self.transaction.gfid()), &healer_caller(), bricks, stripes).await
+    pub(super) async fn fetch_own(&self, bricks: BrickSet, stripes: &Range<u64>) -> Fetched {
+        self.fetch_fragments(&self.set().target(self.gfid()), &healer_caller(), bricks, stripes).await
     }
 
     /// Decodes the torn stripes of `data`, which starts at stripe `first`, again with the chunks of bricks that are
     /// not good but current. Updates `data` and `findings` for each stripe that a spare chunk then confirms.
-    pub(super) async fn ask_spare_witnesses(self, first: u64, findings: &mut Findings, data: &mut [u8]) {
+    pub(super) async fn ask_spare_witnesses(&self, first: u64, findings: &mut Findings, data: &mut [u8]) {
         let mut torn: Vec<u64> = Vec::new();
         for at in findings.torn.clone().into_iter().flatten() {
             match self.decode_with_spare_witnesses(first + at).await {
@@ -211,15 +210,15 @@ impl StripeReader<'_> {
     }
 
     /// The data of `stripe`, and the good bricks whose chunks are outvoted.
-    async fn decode_with_spare_witnesses(self, stripe: u64) -> Option<(Vec<u8>, BrickSet)> {
-        let (good, spare) = (self.transaction.good(), self.transaction.found().spare_witnesses(stripe));
+    async fn decode_with_spare_witnesses(&self, stripe: u64) -> Option<(Vec<u8>, BrickSet)> {
+        let (good, spare) = (self.good(), self.found().spare_witnesses(stripe));
         if spare.is_empty() {
             return None;
         }
         let fetched = self.fetch_own(good.union(spare), &(stripe..stripe + 1)).await;
-        fetched.require(good.union(spare).len().max(self.set.data_bricks() + 1)).ok()?;
+        fetched.require(good.union(spare).len().max(self.set().data_bricks() + 1)).ok()?;
         let mut data: Vec<u8> = Vec::new();
-        let findings = stripes::decode(self.set.code(), &fetched.fragments(), false, &mut data);
+        let findings = stripes::decode(self.set().code(), &fetched.fragments(), false, &mut data);
         findings.torn.is_empty().then(|| (data, findings.wrong.intersection(good)))
     }
 }

@@ -4,6 +4,7 @@
 //! beyond its end, which are removed before it grows again.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
@@ -14,14 +15,15 @@ use gluster_format::fop::{
 use gluster_format::open_flags::OpenFlags;
 use gluster_format::rpc::Caller;
 
+use super::DisperseSet;
 use super::claims::CONTENTS;
 use super::eager_lock::Access;
 use super::fragment::{DATA, SIZE, counters};
 use super::journal::{EXTENT_STRIPES_MAX, Extent};
 use super::target::Target;
 use super::transaction::Change;
+use super::transaction::Transaction;
 use super::write::WriteContext;
-use super::{FileIo, StripeWriter};
 use crate::errno::ensure;
 use crate::keys::internal_xdata;
 use crate::{Errno, RawReply, Result};
@@ -41,69 +43,67 @@ pub fn set_length(target: &Target, number: usize, offset: u64) -> Request<'stati
     }
 }
 
-impl StripeWriter<'_> {
-    pub(super) async fn store_size(self, size: u64) -> Result<()> {
-        debug_assert!(self.transaction.has_marked(DATA), "a new size precedes the dirty mark");
+impl Transaction {
+    pub(super) async fn store_size(&self, size: u64) -> Result<()> {
+        debug_assert!(self.has_marked(DATA), "a new size precedes the dirty mark");
         let values: Dict<'_> =
-            Dict::from_iter([(SIZE.as_bytes(), counters(&[size.wrapping_sub(self.transaction.size())]))]);
+            Dict::from_iter([(SIZE.as_bytes(), counters(&[size.wrapping_sub(self.size())]))]);
         let request = |target: &Target, number: usize| target.add(number, values.clone(), Dict::ABSENT);
-        let answers = self.transaction.send_own(self.transaction.members(Change::Data), request).await;
-        self.transaction.confirm_answers(&answers).await.map_err(|errno| self.transaction.abandon(errno))?;
-        self.transaction.contents().size = size;
+        let answers = self.send_own(self.members(Change::Data), request).await;
+        self.confirm_answers(&answers).await.map_err(|errno| self.abandon(errno))?;
+        self.contents().size = size;
         Ok(())
     }
 
     /// Removes what a file has beyond its end. The caller has claimed all of its contents.
-    pub(super) async fn trim(self) -> Result<()> {
-        let (size, target) = (self.transaction.size(), self.set.writable_target(self.transaction.gfid()));
-        let (last, used) = (size / self.set.stripe_bytes(), (size % self.set.stripe_bytes()) as usize);
+    pub(super) async fn trim(&self) -> Result<()> {
+        let (size, target) = (self.size(), self.set().writable_target(self.gfid()));
+        let (last, used) = (size / self.set().stripe_bytes(), (size % self.set().stripe_bytes()) as usize);
         let is_loose = {
-            let contents = self.transaction.contents();
+            let contents = self.contents();
             // A torn stripe can only be replaced whole.
             contents.has_loose_tail && used != 0 && !contents.journal.is_torn(&(last..last + 1))
         };
         let is_zero = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
-        if is_loose && !is_zero(&self.transaction.reader().read_stripe(&target, last).await?[used..]) {
+        if is_loose && !is_zero(&self.read_stripe(&target, last).await?[used..]) {
             let (caller, flags) = (&Caller::default(), OpenFlags::NONE);
             let writer = WriteContext { target: &target, caller, flags, xdata: &Dict::ABSENT };
-            self.write_bytes(&writer, size, &vec![0; self.set.stripe_bytes() as usize - used]).await?;
+            self.write_bytes(&writer, size, &vec![0; self.set().stripe_bytes() as usize - used]).await?;
         }
-        self.transaction.contents().has_loose_tail = false;
-        if self.transaction.contents().has_long_fragment {
+        self.contents().has_loose_tail = false;
+        if self.contents().has_long_fragment {
             self.set_lengths(&target, &Caller::default(), size).await?;
-            self.transaction.contents().has_long_fragment = false;
+            self.contents().has_long_fragment = false;
         }
         Ok(())
     }
 
     /// Gives the fragments the length for a file of `size` bytes.
     pub(super) async fn set_lengths(
-        self,
+        &self,
         target: &Target,
         caller: &Caller<'_>,
         size: u64,
     ) -> Result<RawReply> {
         let request =
-            |brick: usize| set_length(target, self.set.numbers[brick], self.set.fragment_bytes(size));
-        let (answers, agreed) =
-            self.set.apply(&[self.transaction], Change::Data, caller, request, |_| Ok(())).await;
-        answers.take(agreed?.intersection(self.transaction.good()))
+            |brick: usize| set_length(target, self.set().numbers[brick], self.set().fragment_bytes(size));
+        let (answers, agreed) = self.set().apply(&[self], Change::Data, caller, request, |_| Ok(())).await;
+        answers.take(agreed?.intersection(self.good()))
     }
 
-    async fn shrink(self, size: u64) -> Result<()> {
+    async fn shrink(&self, size: u64) -> Result<()> {
         // The stored journal may describe finished writes to stripes that are about to go.
-        self.transaction.store_journal().await?;
-        let has_fewer_stripes =
-            self.set.fragment_bytes(size) < self.set.fragment_bytes(self.transaction.size());
+        self.store_journal().await?;
+        let has_fewer_stripes = self.set().fragment_bytes(size) < self.set().fragment_bytes(self.size());
         self.store_size(size).await?;
         {
-            let mut contents = self.transaction.contents();
-            contents.journal.remove_torn(&(self.set.stripes_of(0..size).end..u64::MAX));
+            let mut contents = self.contents();
+            contents.journal.remove_torn(&(self.set().stripes_of(0..size).end..u64::MAX));
             (contents.has_loose_tail, contents.has_long_fragment) = (true, has_fewer_stripes);
             (contents.needs_flush, contents.tail) = (true, None);
         }
         let clean_up = async {
-            self.transaction.store_journal().await?;
+            self.store_journal().await?;
             self.trim().await
         };
         match clean_up.await {
@@ -113,83 +113,90 @@ impl StripeWriter<'_> {
         }
     }
 
-    async fn discard_stripes(self, writer: &WriteContext<'_>, stripes: Range<u64>) -> Result<RawReply> {
-        let members = self.transaction.prepare(Change::Data).await?;
+    async fn discard_stripes(&self, writer: &WriteContext<'_>, stripes: Range<u64>) -> Result<RawReply> {
+        let members = self.prepare(Change::Data).await?;
         let [offset, size] = [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
-        let new = vec![crc32c::crc32c(&vec![0; size as usize]); self.set.numbers.len()];
+        let new = vec![crc32c::crc32c(&vec![0; size as usize]); self.set().numbers.len()];
         let request = |brick: usize| {
-            let (gfid, fd) = (self.transaction.gfid(), writer.target.fd(self.set.numbers[brick]));
+            let (gfid, fd) = (self.gfid(), writer.target.fd(self.set().numbers[brick]));
             Request::Discard(Discard { gfid, fd, offset, size, ..Discard::default() })
         };
         let extent = Extent { serial: 0, stripes: stripes.clone(), new, old: None };
-        let send = || self.set.send(self.transaction.connected(), members, writer.caller, request);
-        let (serial, answers) = self.transaction.journaled(members, vec![extent], send).await;
-        if answers.succeeded().intersection(self.transaction.good()).len() < self.set.data_bricks() {
-            return Err(Box::pin(self.undo(serial, &stripes, &[], &answers)).await);
+        let send = || self.set().send(self.connected(), members, writer.caller, request);
+        let (serial, answers) = self.journaled(members, vec![extent], send).await;
+        if answers.succeeded().intersection(self.good()).len() < self.set().data_bricks() {
+            return Err(Box::pin(self.undo_write(serial, &stripes, &[], &answers)).await);
         }
         self.finish_overwrite(serial, &stripes, answers.succeeded()).await?;
-        answers.take(self.transaction.good())
+        answers.take(self.good())
     }
 }
 
-impl FileIo<'_> {
+impl DisperseSet {
     /// `fd` is DHT's descriptor, if the file is open.
     pub(super) async fn truncate(
-        self,
+        self: &Arc<Self>,
         caller: &Caller<'_>,
         gfid: Gfid,
         fd: Option<i64>,
         size: u64,
     ) -> Result<RawReply> {
         checked_end(size, 0)?;
-        let target = self.set.target_of(gfid, fd.unwrap_or(ANONYMOUS_FD))?;
-        let connection = self.set.connection();
-        let transaction = self.set.join(gfid, CONTENTS, Access::Write).await?;
+        let target = self.target_of(gfid, fd.unwrap_or(ANONYMOUS_FD))?;
+        let connection = self.connection();
+        let transaction = self.join(gfid, CONTENTS, Access::Write).await?;
         transaction.require_readable().await?;
         // The caller's own locks may have been lost while this one was awaited.
-        ensure(self.set.connection() == connection, Errno::NOTCONN)?;
+        ensure(self.connection() == connection, Errno::NOTCONN)?;
         let old = transaction.size();
         if size > old {
-            transaction.writer().trim().await?;
+            transaction.trim().await?;
         }
         // Before a file shrinks, this only checks the caller's permission and sets the times.
-        let reply = transaction.writer().set_lengths(&target, caller, size.max(old)).await?;
+        let reply = transaction.set_lengths(&target, caller, size.max(old)).await?;
         if size < old {
-            transaction.writer().shrink(size).await?;
+            transaction.shrink(size).await?;
         } else if size > old {
-            transaction.writer().store_size(size).await?;
+            transaction.store_size(size).await?;
         }
-        self.set.sized_reply(&reply, 0, [old, size])
+        self.sized_reply(&reply, 0, [old, size])
     }
 
-    pub(super) async fn fallocate(self, caller: &Caller<'_>, fallocate: &Fallocate<'_>) -> Result<RawReply> {
+    pub(super) async fn fallocate(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        fallocate: &Fallocate<'_>,
+    ) -> Result<RawReply> {
         if fallocate.size == 0 || fallocate.flags & !FALLOC_FL_KEEP_SIZE != 0 {
             return Err(if fallocate.size == 0 { Errno::INVAL } else { Errno::OPNOTSUPP });
         }
         let end = checked_end(fallocate.offset, fallocate.size)?;
-        let target = self.set.target_of(fallocate.gfid, fallocate.fd)?;
+        let target = self.target_of(fallocate.gfid, fallocate.fd)?;
         let transaction = self.join_to_resize(fallocate.gfid).await?;
-        let (old, stripes) = (transaction.size(), self.set.stripes_of(fallocate.offset..end));
+        let (old, stripes) = (transaction.size(), self.stripes_of(fallocate.offset..end));
         let [offset, size] = [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
         let request = |brick: usize| {
-            let fd = target.fd(self.set.numbers[brick]);
+            let fd = target.fd(self.numbers[brick]);
             Request::Fallocate(Fallocate { fd, offset, size, ..fallocate.clone() })
         };
-        let (answers, agreed) =
-            self.set.apply(&[&transaction], Change::Data, caller, request, |_| Ok(())).await;
+        let (answers, agreed) = self.apply(&[&transaction], Change::Data, caller, request, |_| Ok(())).await;
         let reply = answers.take(agreed?.intersection(transaction.good()));
         if reply.is_err() {
             // A brick that ran out of space may have allocated a part.
             transaction.contents().has_long_fragment = true;
-            transaction.writer().trim().await?;
+            transaction.trim().await?;
         } else if end > old && fallocate.flags == 0 {
-            transaction.writer().store_size(end).await?;
+            transaction.store_size(end).await?;
         }
-        self.set.sized_reply(&reply?, 0, [old, transaction.size()])
+        self.sized_reply(&reply?, 0, [old, transaction.size()])
     }
 
     /// Zeroes a range and leaves it allocated. The first allocation fails before any data has changed.
-    pub(super) async fn zero_fill(self, caller: &Caller<'_>, fill: &ZeroFill<'_>) -> Result<RawReply> {
+    pub(super) async fn zero_fill(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        fill: &ZeroFill<'_>,
+    ) -> Result<RawReply> {
         let &ZeroFill { gfid, fd, offset, size, .. } = fill;
         let allocate = Fallocate { gfid, fd, flags: 0, offset, size, xdata: fill.xdata.clone() };
         let first = self.fallocate(caller, &allocate).await?;
@@ -205,26 +212,30 @@ impl FileIo<'_> {
 
     /// Punches a hole. The stripes at its edges are overwritten with zeros instead. That comes first, because at its
     /// reserve a brick refuses any write to a file with a hole.
-    pub(super) async fn discard(self, caller: &Caller<'_>, discard: &Discard<'_>) -> Result<RawReply> {
+    pub(super) async fn discard(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        discard: &Discard<'_>,
+    ) -> Result<RawReply> {
         let wanted_end = checked_end(discard.offset, discard.size)?;
-        let target = self.set.target_of(discard.gfid, discard.fd)?;
-        let stripes = self.set.stripes_of(discard.offset..wanted_end + 1);
-        let transaction = self.set.join(discard.gfid, stripes, Access::Write).await?;
+        let target = self.target_of(discard.gfid, discard.fd)?;
+        let stripes = self.stripes_of(discard.offset..wanted_end + 1);
+        let transaction = self.join(discard.gfid, stripes, Access::Write).await?;
         let size = transaction.size();
         let (start, end) = (discard.offset.min(size), wanted_end.min(size));
-        let whole_start = start.next_multiple_of(self.set.stripe_bytes()).min(end);
-        let whole_end = (end - end % self.set.stripe_bytes()).max(whole_start);
+        let whole_start = start.next_multiple_of(self.stripe_bytes()).min(end);
+        let whole_end = (end - end % self.stripe_bytes()).max(whole_start);
         let writer = WriteContext { target: &target, caller, flags: OpenFlags::NONE, xdata: &Dict::ABSENT };
         let zeros = |bytes: Range<u64>| vec![0; (bytes.end - bytes.start) as usize];
-        let mut reply = transaction.writer().write_bytes(&writer, start, &zeros(start..whole_start)).await?;
+        let mut reply = transaction.write_bytes(&writer, start, &zeros(start..whole_start)).await?;
         if whole_end < end {
-            reply = transaction.writer().write_bytes(&writer, whole_end, &zeros(whole_end..end)).await?;
+            reply = transaction.write_bytes(&writer, whole_end, &zeros(whole_end..end)).await?;
         }
-        let whole = whole_start / self.set.stripe_bytes()..whole_end / self.set.stripe_bytes();
+        let whole = whole_start / self.stripe_bytes()..whole_end / self.stripe_bytes();
         for first in whole.clone().step_by(EXTENT_STRIPES_MAX as usize) {
             let part = first..whole.end.min(first + EXTENT_STRIPES_MAX);
-            reply = transaction.writer().discard_stripes(&writer, part).await?;
+            reply = transaction.discard_stripes(&writer, part).await?;
         }
-        self.set.sized_reply(&reply, 0, [size; 2])
+        self.sized_reply(&reply, 0, [size; 2])
     }
 }

@@ -7,9 +7,9 @@ use gluster_format::fop::{EntryLockCommand, LockCommand, LockKind, LockRange, Re
 use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
+use super::DisperseSet;
 use super::answers::success;
 use super::brick_lock::{BrickLock, LockId, Scope};
-use super::{DisperseSet, Locker};
 use crate::{Errno, RawReply, Result};
 
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl DisperseSet {
             if state.is_connected && !is_connected || has_lost_lock {
                 state.generation += 1;
                 for lock in state.locks.drain(..) {
-                    self.transport.spawn(Box::pin(self.locker().unlock(&lock)));
+                    self.transport.spawn(Box::pin(self.unlock_bricks(&lock)));
                 }
                 self.files.close_all();
             }
@@ -44,12 +44,10 @@ impl DisperseSet {
         debug_assert!(state.is_connected || state.locks.is_empty(), "a lock outlives its connection");
         state.is_connected.then_some(state.generation)
     }
-}
 
-impl Locker<'_> {
     /// Takes or releases one of DHT's locks.
     pub(super) async fn forward_lock(
-        self,
+        &self,
         caller: &Caller<'static>,
         request: &Request<'_>,
     ) -> Result<RawReply> {
@@ -69,24 +67,24 @@ impl Locker<'_> {
             _ => return Err(Errno::INVAL),
         };
         // Rebalance locks in the subvolume's own domain, which would block this layer's transactions.
-        let suffix: &[u8] = if **domain == *self.set.name.as_bytes() { b":dht" } else { b"" };
+        let suffix: &[u8] = if **domain == *self.name.as_bytes() { b":dht" } else { b"" };
         let id = LockId { gfid, domain: [domain, suffix].concat(), scope, owner: caller.clone() };
         match kind.ok_or(Errno::INVAL)? {
             LockKind::Unlock => {
                 let lock = {
-                    let locks = &mut self.set.session.0.lock().locks;
+                    let locks = &mut self.session.0.lock().locks;
                     locks.swap_remove(locks.iter().position(|lock| *lock.id() == id).ok_or(Errno::INVAL)?)
                 };
-                self.unlock(&lock).await;
+                self.unlock_bricks(&lock).await;
             }
             kind => {
-                let connection = self.set.connection();
-                let lock = self.lock(id, kind, waits).await?;
-                if self.set.connection() != connection {
-                    self.unlock(&lock).await;
+                let connection = self.connection();
+                let lock = self.lock_bricks(id, kind, waits).await?;
+                if self.connection() != connection {
+                    self.unlock_bricks(&lock).await;
                     return Err(Errno::NOTCONN);
                 }
-                let state = &mut self.set.session.0.lock();
+                let state = &mut self.session.0.lock();
                 state.locks.push(lock);
                 // A brick may have disconnected since the check.
                 state.epoch = None;

@@ -221,7 +221,7 @@ impl SinkEntry<'_> {
             if need != Need::None {
                 parked.push(attributes.gfid);
                 if need == Need::Rescue {
-                    Box::pin(self.set.names().prepare_lost_and_found()).await?;
+                    Box::pin(self.set.prepare_lost_and_found()).await?;
                     let kept = Uuid::from_bytes(attributes.gfid).to_string();
                     self.rename_to((parent, &name), (lost_and_found::GFID, kept.as_bytes())).await?;
                 } else if parent != self.transaction.gfid() || !is_parked(&name) {
@@ -312,7 +312,7 @@ impl SinkEntry<'_> {
             .ok_or(Errno::AGAIN)?;
 
         let has_data = matches!(kind(mode), FILE | DIRECTORY);
-        self.set.healer().mark_for_new_copy(gfid, &inode, has_data).await?;
+        self.set.mark_for_new_copy(gfid, &inode, has_data).await?;
         let latest = |counter: usize| {
             if !inode.sources(counter).is_empty() {
                 return inode.version()[counter];

@@ -104,7 +104,7 @@ impl Transaction {
     pub async fn begin(set: &Arc<DisperseSet>, gfid: Gfid, mut is_exclusive: bool) -> Result<Self> {
         for _ in 0..RECOVERIES_MAX {
             let kind = if is_exclusive { LockKind::Write } else { LockKind::Read };
-            let lock = set.locker().lock_inode(gfid, &set.name, 0, kind, true).await?;
+            let lock = set.lock_inode(gfid, &set.name, 0, kind, true).await?;
             let mut fragments = set.inspect(lock.connected(), lock.holders(), &set.target(gfid)).await;
             lock.absent().iter().for_each(|brick| fragments[brick] = Err(Errno::STALE));
             let found = Health::new(fragments, set.data_bricks());
@@ -116,7 +116,7 @@ impl Transaction {
             let found = transaction.found();
             let is_ready = match found.needs_recovery() {
                 _ if found.absent().len() > transaction.set.redundancy() => Err(Errno::STALE),
-                true if is_exclusive => transaction.recovery().recover().await,
+                true if is_exclusive => transaction.recover().await,
                 needs_recovery => Ok(!needs_recovery),
             };
             if is_ready == Ok(true) {
@@ -132,7 +132,7 @@ impl Transaction {
     pub async fn end(&self) {
         // After a failure the dirty mark stays, which is all that a later transaction needs.
         let _ = Box::pin(self.conclude()).await;
-        self.set.locker().unlock(&self.lock).await;
+        self.set.unlock_bricks(&self.lock).await;
     }
 
     pub(super) fn set(&self) -> &DisperseSet {

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use gluster_erasure::CHUNK_BYTES;
@@ -11,13 +12,14 @@ use gluster_format::fop::{Fsync, PrePost, Reply, Request, Write};
 use gluster_format::open_flags::{O_APPEND, O_DSYNC, OpenFlags};
 use gluster_format::rpc::Caller;
 
+use super::DisperseSet;
 use super::answers::Answers;
 use super::claims::{ATTRIBUTES, CONTENTS};
 use super::eager_lock::{Access, Joined};
 use super::journal::{EXTENT_STRIPES_MAX, Extent};
 use super::target::Target;
 use super::transaction::Change;
-use super::{DisperseSet, FileIo, StripeWriter};
+use super::transaction::Transaction;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::{Errno, RawReply, Result};
@@ -40,20 +42,20 @@ pub enum WriteData {
 /// The number and the former data of each stripe that a write changes in part.
 type OldStripes = Vec<(u64, Vec<u8>)>;
 
-impl FileIo<'_> {
+impl DisperseSet {
     pub(super) async fn write(
-        self,
+        self: &Arc<Self>,
         caller: &Caller<'_>,
         write: &Write<'_>,
         data: &WriteData,
     ) -> Result<RawReply> {
-        let target = self.set.target_of(write.gfid, write.fd)?;
+        let target = self.target_of(write.gfid, write.fd)?;
         let flags = write.flags | target.flags();
         let end = write.offset.saturating_add(write.size.into());
         let mut in_place = None;
         if !flags.intersects(O_APPEND) {
-            let stripes = self.set.stripes_of(write.offset..end + u64::from(write.size == 0));
-            in_place = Some(self.set.join(write.gfid, stripes, Access::Write).await?);
+            let stripes = self.stripes_of(write.offset..end + u64::from(write.size == 0));
+            in_place = Some(self.join(write.gfid, stripes, Access::Write).await?);
         }
         let transaction = match in_place.filter(|transaction| end <= transaction.size()) {
             Some(transaction) => transaction,
@@ -67,41 +69,39 @@ impl FileIo<'_> {
         let reply = match data {
             WriteData::Bytes(bytes) => {
                 let bytes = bytes.get(..write.size as usize).ok_or(Errno::INVAL)?;
-                transaction.writer().write_bytes(&writer, offset, bytes).await?
+                transaction.write_bytes(&writer, offset, bytes).await?
             }
             WriteData::Fragments(all) => {
                 let select = |members: BrickSet| members.iter().map(|brick| all[brick].clone()).collect();
-                let stripes = transaction.writer().begin_write(offset..end).await?;
-                transaction.writer().write_stripes(&writer, &stripes, select, &Vec::new()).await?
+                let stripes = transaction.begin_write(offset..end).await?;
+                transaction.write_stripes(&writer, &stripes, select, &Vec::new()).await?
             }
         };
         if end > size && write.size > 0 {
-            transaction.writer().store_size(end).await?;
+            transaction.store_size(end).await?;
             if flags.intersects(O_DSYNC) {
                 transaction.flush_file(&Dict::ABSENT).await?;
             }
         }
-        self.set.sized_reply(&reply, write.size as i32, [size, transaction.size()])
+        self.sized_reply(&reply, write.size as i32, [size, transaction.size()])
     }
 
-    pub(super) async fn fsync(self, fsync: &Fsync<'_>) -> Result<RawReply> {
-        self.set.target_of(fsync.gfid, fsync.fd)?;
-        let transaction = self.set.join(fsync.gfid, ATTRIBUTES, Access::Sync).await?;
+    pub(super) async fn fsync(self: &Arc<Self>, fsync: &Fsync<'_>) -> Result<RawReply> {
+        self.target_of(fsync.gfid, fsync.fd)?;
+        let transaction = self.join(fsync.gfid, ATTRIBUTES, Access::Sync).await?;
         ensure(transaction.contents().undecided.is_empty(), Errno::NOTCONN)?;
         let reply = transaction.flush_file(&fsync.xdata).await?;
-        self.set.sized_reply(&reply, 0, [transaction.size(); 2])
+        self.sized_reply(&reply, 0, [transaction.size(); 2])
     }
 
     /// Joins a transaction in order to change a file's size, once nothing is left beyond the present one.
-    pub(super) async fn join_to_resize(self, gfid: Gfid) -> Result<Joined> {
-        let transaction = self.set.join(gfid, CONTENTS, Access::Write).await?;
+    pub(super) async fn join_to_resize(self: &Arc<Self>, gfid: Gfid) -> Result<Joined> {
+        let transaction = self.join(gfid, CONTENTS, Access::Write).await?;
         transaction.require_readable().await?;
-        Box::pin(transaction.writer().trim()).await?;
+        Box::pin(transaction.trim()).await?;
         Ok(transaction)
     }
-}
 
-impl DisperseSet {
     pub(super) fn write_data(&self, request: &Request<'_>, payload: &[u8]) -> WriteData {
         let is_whole = |write: &Write<'_>| {
             let flags = self.target_of(write.gfid, write.fd).map(|target| target.flags() | write.flags);
@@ -135,51 +135,52 @@ impl DisperseSet {
     }
 }
 
-impl StripeWriter<'_> {
+impl Transaction {
     /// Writes `bytes` without changing the stored size. Returns a good brick's reply.
     pub(super) async fn write_bytes(
-        self,
+        &self,
         writer: &WriteContext<'_>,
         offset: u64,
         bytes: &[u8],
     ) -> Result<RawReply> {
         let end = offset + bytes.len() as u64;
         let stripes = self.begin_write(offset..end).await?;
-        let size = self.transaction.size();
+        let size = self.size();
         let mut old = Vec::new();
         let edges = [stripes.clone().next(), (stripes.start + 1..stripes.end).next_back()];
         for stripe in edges.into_iter().flatten() {
-            let stored = stripe * self.set.stripe_bytes()..size.min((stripe + 1) * self.set.stripe_bytes());
+            let stored =
+                stripe * self.set().stripe_bytes()..size.min((stripe + 1) * self.set().stripe_bytes());
             if !stored.is_empty() && (stored.start < offset || end < stored.end) {
-                old.push((stripe, self.transaction.reader().read_stripe(writer.target, stripe).await?));
+                old.push((stripe, self.read_stripe(writer.target, stripe).await?));
             }
         }
         let data = self.complete_stripes(&stripes, &old, offset, bytes);
-        let encode = |members: BrickSet| self.set.encode_shared(members, &data);
+        let encode = |members: BrickSet| self.set().encode_shared(members, &data);
         let reply = self.write_stripes(writer, &stripes, encode, &old).await?;
-        if end >= size && !bytes.is_empty() && !end.is_multiple_of(self.set.stripe_bytes()) {
-            let last = data[data.len() - self.set.stripe_bytes() as usize..].to_vec();
-            self.transaction.contents().tail = Some((stripes.end - 1, last));
+        if end >= size && !bytes.is_empty() && !end.is_multiple_of(self.set().stripe_bytes()) {
+            let last = data[data.len() - self.set().stripe_bytes() as usize..].to_vec();
+            self.contents().tail = Some((stripes.end - 1, last));
         }
         Ok(reply)
     }
 
     /// Returns the stripes that hold `bytes`, if they can be written.
-    async fn begin_write(self, bytes: Range<u64>) -> Result<Range<u64>> {
-        self.transaction.require_readable().await?;
-        let stripes: Range<u64> = if bytes.is_empty() { 0..0 } else { self.set.stripes_of(bytes) };
+    async fn begin_write(&self, bytes: Range<u64>) -> Result<Range<u64>> {
+        self.require_readable().await?;
+        let stripes: Range<u64> = if bytes.is_empty() { 0..0 } else { self.set().stripes_of(bytes) };
         ensure(stripes.end - stripes.start <= EXTENT_STRIPES_MAX, Errno::INVAL).map(|()| stripes)
     }
 
     /// Pads `bytes` to whole stripes, with old data or zeros.
     fn complete_stripes<'a>(
-        self,
+        &self,
         stripes: &Range<u64>,
         old: &OldStripes,
         offset: u64,
         bytes: &'a [u8],
     ) -> Cow<'a, [u8]> {
-        let position = |stripe: u64| ((stripe - stripes.start) * self.set.stripe_bytes()) as usize;
+        let position = |stripe: u64| ((stripe - stripes.start) * self.set().stripe_bytes()) as usize;
         if bytes.len() == position(stripes.end) {
             return bytes.into();
         }
@@ -187,52 +188,51 @@ impl StripeWriter<'_> {
         for (stripe, old) in old {
             data[position(*stripe)..][..old.len()].copy_from_slice(old);
         }
-        data[(offset % self.set.stripe_bytes()) as usize..][..bytes.len()].copy_from_slice(bytes);
+        data[(offset % self.set().stripe_bytes()) as usize..][..bytes.len()].copy_from_slice(bytes);
         data.into()
     }
 
     async fn write_stripes(
-        self,
+        &self,
         writer: &WriteContext<'_>,
         stripes: &Range<u64>,
         encode: impl FnOnce(BrickSet) -> Vec<Bytes>,
         old: &OldStripes,
     ) -> Result<RawReply> {
-        self.transaction.contents().tail.take_if(|(cached, _)| stripes.contains(cached));
-        let members = self.transaction.prepare(Change::Data).await?;
+        self.contents().tail.take_if(|(cached, _)| stripes.contains(cached));
+        let members = self.prepare(Change::Data).await?;
         let fragments = encode(members);
-        let overwritten = self.transaction.within_file(stripes);
-        let extents = self.extents(&overwritten, members, &fragments, old);
+        let overwritten = self.within_file(stripes);
+        let extents = self.journal_extents(&overwritten, members, &fragments, old);
         let (offset, length) = (stripes.start * CHUNK_BYTES as u64, fragments[0].len());
         let request = |brick: usize| {
-            let (gfid, fd) = (self.transaction.gfid(), writer.target.fd(self.set.numbers[brick]));
+            let (gfid, fd) = (self.gfid(), writer.target.fd(self.set().numbers[brick]));
             let (size, flags, xdata) = (length as u32, writer.flags, writer.xdata.clone());
             Request::Write(Write { gfid, fd, offset, size, flags, xdata })
         };
-        let send =
-            || self.set.send_with(self.transaction.connected(), members, writer.caller, &fragments, request);
-        let (serial, answers) = self.transaction.journaled(members, extents, send).await;
+        let send = || self.set().send_with(self.connected(), members, writer.caller, &fragments, request);
+        let (serial, answers) = self.journaled(members, extents, send).await;
         let replies = answers.decoded::<Reply<'_, ()>>().into_iter();
         let done: BrickSet =
             replies.filter(|(_, it)| it.result as usize == length).map(|(brick, _)| brick).collect();
-        if done.intersection(self.transaction.good()).len() < self.set.data_bricks() {
-            return Err(Box::pin(self.undo(serial, &overwritten, old, &answers)).await);
+        if done.intersection(self.good()).len() < self.set().data_bricks() {
+            return Err(Box::pin(self.undo_write(serial, &overwritten, old, &answers)).await);
         }
         self.finish_overwrite(serial, stripes, done).await?;
-        answers.take(done.intersection(self.transaction.good()))
+        answers.take(done.intersection(self.good()))
     }
 
     /// Confirms an overwrite of whole stripes on the bricks `done`, and removes it from the journal.
     pub(super) async fn finish_overwrite(
-        self,
+        &self,
         serial: Option<u64>,
         stripes: &Range<u64>,
         done: BrickSet,
     ) -> Result<()> {
-        let confirmed = self.transaction.confirm(Change::Data, done).await;
-        confirmed.map_err(|errno| self.transaction.abandon(errno))?;
+        let confirmed = self.confirm(Change::Data, done).await;
+        confirmed.map_err(|errno| self.abandon(errno))?;
         if let Some(serial) = serial {
-            let mut contents = self.transaction.contents();
+            let mut contents = self.contents();
             contents.journal.finish(serial);
             contents.journal.remove_torn(stripes);
             contents.needs_flush = true;
@@ -242,15 +242,15 @@ impl StripeWriter<'_> {
 
     /// The journal entries for the `overwritten` stripes, with which `fragments` begin. A stripe whose old data is
     /// known gets its own.
-    fn extents(
-        self,
+    fn journal_extents(
+        &self,
         overwritten: &Range<u64>,
         members: BrickSet,
         fragments: &[Bytes],
         old: &OldStripes,
     ) -> Vec<Extent> {
         let checksums = |fragments: &[Bytes], bytes: Range<usize>| -> Vec<u32> {
-            let mut sums: Vec<u32> = vec![0; self.set.numbers.len()];
+            let mut sums: Vec<u32> = vec![0; self.set().numbers.len()];
             for (brick, it) in members.iter().zip(fragments) {
                 sums[brick] = crc32c::crc32c(&it[bytes.clone()]);
             }
@@ -268,15 +268,15 @@ impl StripeWriter<'_> {
             old: old
                 .iter()
                 .find(|(stripe, _)| *stripe == pair[0])
-                .map(|(_, data)| checksums(&self.set.encode_shared(members, data), 0..CHUNK_BYTES)),
+                .map(|(_, data)| checksums(&self.set().encode_shared(members, data), 0..CHUNK_BYTES)),
         };
         bounds.windows(2).map(extent).collect()
     }
 
     /// Restores what it can of the stripes that a failed write has changed on some bricks, and returns the write's
     /// error. Where a brick's answer is unknown, the next transaction decides from the journal.
-    pub(super) async fn undo(
-        self,
+    pub(super) async fn undo_write(
+        &self,
         serial: Option<u64>,
         overwritten: &Range<u64>,
         old: &[(u64, Vec<u8>)],
@@ -284,24 +284,24 @@ impl StripeWriter<'_> {
     ) -> Errno {
         let changed = answers.succeeded();
         if !answers.failed_with(Errno::NOTCONN).is_empty() {
-            return self.transaction.abandon(Errno::NOTCONN);
+            return self.abandon(Errno::NOTCONN);
         }
-        let unchanged = self.transaction.good().difference(changed);
+        let unchanged = self.good().difference(changed);
         let mut is_restored = old.len() == overwritten.clone().count() || changed.is_empty();
-        if !is_restored && unchanged.len() >= self.set.data_bricks() {
-            is_restored = self.transaction.repairer().restore_from(unchanged, overwritten, changed).await;
+        if !is_restored && unchanged.len() >= self.set().data_bricks() {
+            is_restored = self.restore_from(unchanged, overwritten, changed).await;
         } else {
             for (stripe, data) in old {
-                is_restored &= self.transaction.repairer().rewrite(*stripe, data, changed).await == changed;
+                is_restored &= self.rewrite_stripes(*stripe, data, changed).await == changed;
             }
         }
         if let Some(serial) = serial.filter(|_| is_restored) {
-            self.transaction.contents().journal.finish(serial);
+            self.contents().journal.finish(serial);
             // On failure the transaction is abandoned, and the journal stays.
-            let _ = self.transaction.store_journal().await;
+            let _ = self.store_journal().await;
         }
         // Only a full disk makes a brick write less than it was given.
         let errno = answers.iter().find_map(|(_, answer)| answer.err()).unwrap_or(Errno::NOSPC);
-        if changed.is_empty() { errno } else { self.transaction.abandon(errno) }
+        if changed.is_empty() { errno } else { self.abandon(errno) }
     }
 }

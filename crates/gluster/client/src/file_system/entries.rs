@@ -64,7 +64,7 @@ impl FileSystem {
     ) -> Result<(Arc<Handle>, Iatt)> {
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.create(caller, (parent, name), flags, mode)).await,
-            None => Box::pin(self.volume.creator().create(caller, parent, name, flags, mode)).await,
+            None => Box::pin(self.volume.create(caller, parent, name, flags, mode)).await,
         }
     }
 
@@ -78,9 +78,7 @@ impl FileSystem {
     ) -> Result<(Arc<Inode>, Iatt)> {
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.mknod(caller, (parent, name), dev, mode)).await,
-            None => {
-                Box::pin(self.volume.creator().mknod(caller, parent, name, dev, mode, &Dict::default())).await
-            }
+            None => Box::pin(self.volume.mknod(caller, parent, name, dev, mode, &Dict::default())).await,
         }
     }
 
@@ -90,7 +88,7 @@ impl FileSystem {
         self.gate.drain_named(caller, &[(parent, name)]).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.unlink(caller, parent, name)).await,
-            None => Box::pin(self.volume.remover().unlink(caller, parent, name, Expected::Anything)).await,
+            None => Box::pin(self.volume.unlink(caller, parent, name, Expected::Anything)).await,
         }
     }
 
@@ -104,7 +102,7 @@ impl FileSystem {
         self.gate.drain_named(caller, &[old, new]).await;
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.rename(caller, old, new)).await,
-            None => Box::pin(self.volume.renamer().rename(caller, old, new, Expected::Anything)).await,
+            None => Box::pin(self.volume.rename(caller, old, new, Expected::Anything)).await,
         }
     }
 
@@ -116,7 +114,7 @@ impl FileSystem {
         name: &[u8],
     ) -> Result<Iatt> {
         let _exclusion = self.gate.exclude(inode.gfid).await;
-        let link = || self.volume.creator().link(caller, inode, parent, name);
+        let link = || self.volume.link(caller, inode, parent, name);
         match self.intact(inode).await? {
             Some(sharded) => Box::pin(sharded.with_size(link())).await,
             None => Box::pin(link()).await,
@@ -131,7 +129,7 @@ impl FileSystem {
         target: &[u8],
         umask: u32,
     ) -> Result<(Arc<Inode>, Iatt)> {
-        Box::pin(self.volume.creator().symlink(caller, parent, name, target, umask, &Dict::default())).await
+        Box::pin(self.volume.symlink(caller, parent, name, target, umask, &Dict::default())).await
     }
 
     pub async fn mkdir(
@@ -141,13 +139,12 @@ impl FileSystem {
         name: &[u8],
         mode: (u32, u32),
     ) -> Result<(Arc<Inode>, Iatt)> {
-        Box::pin(self.volume.creator().mkdir(caller, parent, name, mode, self.volume.transport().new_gfid()))
-            .await
+        Box::pin(self.volume.mkdir(caller, parent, name, mode, self.volume.transport().new_gfid())).await
     }
 
     pub async fn rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
         self.note_removal(caller, parent);
-        Box::pin(self.volume.remover().rmdir(caller, parent, name)).await
+        Box::pin(self.volume.rmdir(caller, parent, name)).await
     }
 
     /// Removes `name` only if it still is that of `directory`. Fails with ENOENT otherwise.
@@ -158,7 +155,7 @@ impl FileSystem {
         name: &[u8],
         directory: &Inode,
     ) -> Result<()> {
-        Box::pin(self.volume.remover().rmdir_if(caller, parent, name, Some(directory.gfid))).await
+        Box::pin(self.volume.rmdir_if(caller, parent, name, Some(directory.gfid))).await
     }
 
     fn now(&self) -> Duration {
@@ -179,6 +176,6 @@ impl FileSystem {
     }
 
     pub async fn sync_directory(&self, directory: &Inode) -> Result<()> {
-        self.volume.directories().flush(directory.gfid).await
+        self.volume.flush_directory(directory.gfid).await
     }
 }

@@ -27,7 +27,7 @@ impl FileSystem {
     /// Ends the transactions that this client keeps open on a file, before a graph switch or an upgrade.
     pub async fn release_eager_lock(&self, handle: &Handle) {
         self.settle(handle).await;
-        self.volume.graph_switch().release_eager_lock(handle).await;
+        self.volume.release_eager_lock(handle).await;
     }
 
     /// Prepares for a change of bricks, while no operation runs: leaves nothing buffered and no transaction open, and
@@ -37,34 +37,34 @@ impl FileSystem {
         if let Some(sharding) = &self.sharding {
             sharding.pause_deleter().await;
         }
-        for handle in self.volume.graph_switch().open_files() {
+        for handle in self.volume.open_files() {
             self.release_eager_lock(&handle).await;
         }
         // Their timers would otherwise act on this graph's bricks after the switch.
-        for inode in self.volume.graph_switch().possibly_unsettled() {
+        for inode in self.volume.possibly_unsettled() {
             if let Some(sharding) = &self.sharding {
                 Box::pin(sharding.quiesce(&inode)).await;
             }
-            self.volume.layering().finish_writes(&inode).await;
+            self.volume.finish_writes(&inode).await;
         }
-        self.volume.graph_switch().spread_open_files().await;
-        self.volume.graph_switch().release_eager_locks().await;
+        self.volume.spread_open_files().await;
+        self.volume.release_eager_locks().await;
     }
 
     /// Releases the eager locks that outlast open files, before the process exits.
     pub async fn release_eager_locks(&self) {
-        self.volume.graph_switch().release_eager_locks().await;
+        self.volume.release_eager_locks().await;
     }
 
     /// Carries an inode over from the previous graph, which buffers nothing. Returns `None` if its subvolume was
     /// removed; it must then be looked up.
     pub fn adopt(&self, before: &Self, inode: &Inode) -> Option<Arc<Inode>> {
-        self.volume.graph_switch().adopt(&before.volume, inode)
+        self.volume.adopt_inode(&before.volume, inode)
     }
 
     /// Carries an open file and its POSIX locks over from the previous graph. Fails with ESTALE if it has been removed.
     pub async fn adopt_open(&self, before: &Self, old: &Handle) -> Result<Arc<Handle>> {
-        self.volume.graph_switch().adopt_open(&before.volume, old).await
+        self.volume.adopt_open_file(&before.volume, old).await
     }
 
     /// Completes the changes that a dead process had buffered, before any other operation. The caller must report the
@@ -82,7 +82,7 @@ impl FileSystem {
     ) -> Result<Arc<Handle>> {
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.reclaim(inode, flags, locks)).await,
-            None => self.volume.takeover().reclaim(inode, flags, locks).await,
+            None => self.volume.reclaim_handle(inode, flags, locks).await,
         }
     }
 
@@ -91,7 +91,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
         match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.finish_append(offset, bytes)).await,
-            None => self.volume.takeover().finish_append(handle, offset, bytes).await,
+            None => self.volume.finish_append(handle, offset, bytes).await,
         }
     }
 
@@ -103,6 +103,6 @@ impl FileSystem {
         new: (&Inode, &[u8]),
         is_known: impl Fn(&Gfid) -> bool,
     ) -> Result<bool> {
-        self.volume.takeover().finish_rename(old, new, is_known).await
+        self.volume.finish_rename(old, new, is_known).await
     }
 }

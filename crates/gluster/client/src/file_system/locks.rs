@@ -16,7 +16,7 @@ impl FileSystem {
         command: LockCommand,
         range: &LockRange<'static>,
     ) -> Result<LockRange<'static>> {
-        self.volume.posix_locks().lock(caller, handle, command, range).await
+        self.volume.posix_lock(caller, handle, command, range).await
     }
 
     /// Blocks until a lock is granted. Fails with EINTR if `interrupt` completes first.
@@ -27,7 +27,7 @@ impl FileSystem {
         range: &LockRange<'static>,
         interrupt: oneshot::Receiver<()>,
     ) -> Result<()> {
-        self.volume.posix_locks().wait_for_lock(caller, handle, range, interrupt).await
+        self.volume.wait_for_lock(caller, handle, range, interrupt).await
     }
 
     /// Releases the locks held through a handle. Closing it is not enough: a brick keeps a descriptor while a call refers to it.

@@ -30,14 +30,20 @@ impl FileSystem {
         model: &Iatt,
         target: &[u8],
     ) -> Result<Arc<Inode>> {
-        let creator = self.volume.creator();
         let extra = Dict::from_iter([(GFID_REQUEST_KEY.as_bytes(), Value::Gfid(model.gfid))]);
         let made = match model.mode & TYPE_MASK {
-            DIRECTORY => Box::pin(creator.mkdir(caller, parent, name, (0, 0), model.gfid)).await,
-            SYMBOLIC_LINK => Box::pin(creator.symlink(caller, parent, name, target, 0, &extra)).await,
+            DIRECTORY => Box::pin(self.volume.mkdir(caller, parent, name, (0, 0), model.gfid)).await,
+            SYMBOLIC_LINK => Box::pin(self.volume.symlink(caller, parent, name, target, 0, &extra)).await,
             kind => {
-                Box::pin(creator.mknod(caller, parent, name, model.device_number().into(), (kind, 0), &extra))
-                    .await
+                Box::pin(self.volume.mknod(
+                    caller,
+                    parent,
+                    name,
+                    model.device_number().into(),
+                    (kind, 0),
+                    &extra,
+                ))
+                .await
             }
         };
         made.map(|(inode, _)| inode)
@@ -47,7 +53,7 @@ impl FileSystem {
     pub async fn shard_xattrs(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let mut found = Vec::new();
         for name in XATTRS.map(str::as_bytes) {
-            match self.volume.metadata().stored_xattr(caller, inode, name).await {
+            match self.volume.stored_xattr(caller, inode, name).await {
                 Ok(value) => found.push((name.to_vec(), value)),
                 Err(Errno::NODATA) => break,
                 Err(errno) => return Err(errno),
@@ -58,12 +64,12 @@ impl FileSystem {
 
     /// Reads an xattr that applications cannot read, such as a quota limit.
     pub async fn stored_xattr(&self, caller: &Caller<'_>, inode: &Inode, name: &[u8]) -> Result<Vec<u8>> {
-        self.volume.metadata().stored_xattr(caller, inode, name).await
+        self.volume.stored_xattr(caller, inode, name).await
     }
 
     /// Each brick's own value of an xattr of the root, by subvolume.
     pub async fn root_xattr_by_brick(&self, name: &[u8]) -> Vec<Vec<Result<Vec<u8>>>> {
-        self.volume.metadata().root_xattr_by_brick(name).await
+        self.volume.root_xattr_by_brick(name).await
     }
 
     /// Whether a brick says that some client has the file open for writing, and not only for appending.
@@ -82,13 +88,13 @@ impl FileSystem {
 
     /// Whether this is a hidden directory in which self-heal keeps inodes. Only some subvolumes have it.
     pub fn belongs_to_self_heal(&self, gfid: Gfid) -> bool {
-        self.volume.directories().belongs_to_self_heal(gfid)
+        self.volume.belongs_to_self_heal(gfid)
     }
 
     /// Whether any subvolume has a directory with this gfid. One that an unfinished mkdir or rmdir has left on only some
     /// cannot be resolved, until a lookup of its name has completed it.
     pub async fn has_part_of_directory(&self, gfid: Gfid) -> bool {
-        self.volume.is_distributed() && self.volume.directories().is_anywhere(gfid).await
+        self.volume.is_distributed() && self.volume.is_anywhere(gfid).await
     }
 
     /// Sets or removes an xattr that [`Self::xattrs`] or [`Self::shard_xattrs`] has returned.
@@ -99,6 +105,6 @@ impl FileSystem {
         name: &[u8],
         value: Option<&[u8]>,
     ) -> Result<()> {
-        self.volume.metadata().store_xattr(caller, inode, name, value, 0).await
+        self.volume.store_xattr(caller, inode, name, value, 0).await
     }
 }

@@ -38,7 +38,7 @@ impl FileSystem {
         handle.writer.check_write()?;
         match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
-            None => self.volume.writer().write(caller, handle, offset, bytes).await,
+            None => self.volume.write(caller, handle, offset, bytes).await,
         }
     }
 
@@ -51,7 +51,7 @@ impl FileSystem {
         bytes: Payload<'_>,
     ) -> Result<Iatt> {
         handle.writer.check_write()?;
-        self.volume.descriptors().check_locks(handle).await?;
+        self.volume.check_locks(handle).await?;
         if let Ok(ordinary) = self.open(caller, Arc::clone(&handle.inode), O_WRONLY).await {
             let written = self.write(caller, &ordinary, offset, bytes).await;
             self.release(&ordinary).await;
@@ -63,7 +63,7 @@ impl FileSystem {
         let target = (&handle.inode, None);
         let written = match self.file(target).await? {
             Some(file) => Box::pin(file.write(caller, offset, bytes)).await,
-            None => self.volume.writer().apply(caller, target, DataChange::Write { offset, bytes }).await,
+            None => self.volume.apply_data_change(caller, target, DataChange::Write { offset, bytes }).await,
         };
         self.release_eager_lock(handle).await;
         written
@@ -91,7 +91,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(target.0.gfid).await;
         match self.file(target).await? {
             Some(file) => Box::pin(file.truncate(caller, size)).await,
-            None => self.volume.writer().apply(caller, target, DataChange::Truncate(size)).await,
+            None => self.volume.apply_data_change(caller, target, DataChange::Truncate(size)).await,
         }
     }
 
@@ -105,7 +105,7 @@ impl FileSystem {
         let _exclusion = self.gate.exclude(handle.inode.gfid).await;
         match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.allocate(caller, what, range)).await,
-            None => self.volume.writer().allocate(caller, handle, what, range).await,
+            None => self.volume.allocate(caller, handle, what, range).await,
         }
     }
 
@@ -114,7 +114,7 @@ impl FileSystem {
         let sync = DataChange::Sync { data_only };
         let synced = match self.file(handle.target()).await? {
             Some(file) => Box::pin(file.fsync(caller, data_only)).await,
-            None => self.volume.writer().apply(caller, handle.target(), sync).await.map(drop),
+            None => self.volume.apply_data_change(caller, handle.target(), sync).await.map(drop),
         };
         handle.writer.take_failure().and(synced)
     }
@@ -122,6 +122,6 @@ impl FileSystem {
     pub async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<()> {
         self.gate.close(handle).await;
         self.settle(handle).await;
-        self.volume.descriptors().flush(caller, handle).await.and(handle.writer.check_close())
+        self.volume.flush(caller, handle).await.and(handle.writer.check_close())
     }
 }

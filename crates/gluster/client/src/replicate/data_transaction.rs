@@ -57,9 +57,7 @@ impl DataTransaction {
     pub async fn begin(set: &Arc<Replicate>, gfid: Gfid, fds: &Fds) -> Result<Self> {
         match Self::lock_and_pre_op(set, gfid, fds).await {
             // A brick grants the lock through an anonymous descriptor even if it lacks the file.
-            Err(Errno::NOENT | Errno::STALE)
-                if Box::pin(set.names().fill_path(gfid, Absence::Unexplained)).await =>
-            {
+            Err(Errno::NOENT | Errno::STALE) if Box::pin(set.fill_path(gfid, Absence::Unexplained)).await => {
                 Box::pin(Self::lock_and_pre_op(set, gfid, fds)).await
             }
             outcome => outcome,
@@ -68,7 +66,7 @@ impl DataTransaction {
 
     async fn lock_and_pre_op(set: &Arc<Replicate>, gfid: Gfid, fds: &Fds) -> Result<Self> {
         let HeldLocks { owner, members: locked, connected, .. } =
-            set.locker().lock(vec![data_lock(&set.name, gfid, fds)]).await?;
+            set.lock(vec![data_lock(&set.name, gfid, fds)]).await?;
         let progress = Progress { in_sync: set.all(), ..Progress::default() }.into();
         let (set, fds, marked, sources) = (Arc::clone(set), fds.clone(), BrickSet::NONE, BrickSet::NONE);
         let mut begun = Self { set, gfid, fds, connected, owner, locked, marked, sources, progress };
@@ -117,7 +115,7 @@ impl DataTransaction {
         }
         if !missed.is_empty() {
             let record = Box::pin(self.update_changelogs(kept, 0, 1, missed));
-            let recorded = self.set.arbitration().blame(missed, &[TransactionType::Data], record).await;
+            let recorded = self.set.blame_on_thin_arbiter(missed, &[TransactionType::Data], record).await;
             self.set.invalidate_readable(missed);
             let recorded = recorded?.succeeded();
             if !self.set.has_quorum(recorded) {
@@ -199,7 +197,7 @@ impl DataTransaction {
         // Wait for the unlock: a brick may process a later close before earlier calls on that descriptor.
         let locked = self.locked.intersection(self.connected.still_connected());
         let lock = data_lock(&self.set.name, self.gfid, &self.fds);
-        self.set.locker().unlock_one(&self.owner, locked, &lock).await;
+        self.set.unlock_one(&self.owner, locked, &lock).await;
     }
 
     /// On the bricks `on`, adds `dirty` to the dirty mark, and `by` to the pending counts of `missed`.

@@ -122,18 +122,6 @@ fn changelog_value(counts: [i32; 3]) -> Value<'static> {
     Value::Binary(counts.map(i32::to_be_bytes).concat().into())
 }
 
-jobs! {
-    Replicate as set: Replicate;
-    /// Heals single inodes: compares their copies, and starts the kinds of heal that they need.
-    pub(crate) healer: Healer,
-    /// Makes the bricks agree on the entries of directories.
-    pub(crate) names: NameHeal { healer: Healer<'a> },
-    /// Reports split-brains, and resolves them by a policy or by an administrator's choice.
-    pub(crate) split_brain: SplitBrainResolver { healer: Healer<'a> },
-    /// Walks a brick's indices or tree, for the self-heal daemon and for `heal info`.
-    pub(crate) crawler: Crawler { healer: Healer<'a> },
-}
-
 /// Copies a file's data from a source to the sinks.
 #[derive(Clone, Copy)]
 struct DataHeal<'a> {
@@ -149,7 +137,7 @@ struct MetadataHeal<'a> {
 
 impl Replicate {
     pub(super) fn healer_caller(&self) -> Caller<'static> {
-        Caller { pid: HEALER_PID, ..self.locker().internal_caller() }
+        Caller { pid: HEALER_PID, ..self.internal_caller() }
     }
 
     /// The transport's wall-clock time since the Unix epoch.
@@ -162,13 +150,11 @@ impl Replicate {
     pub(super) fn brick(&self, member: usize) -> HealerClient {
         HealerClient::new(&self.transport, self.bricks[member].number)
     }
-}
 
-impl Healer<'_> {
     /// Heals an inode on the connected bricks. `kinds`, indexed by [`TransactionType`], selects data,
     /// metadata and entry heal. Fails with EIO in split-brain, and with EAGAIN if another healer has the inode.
-    async fn heal(self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome> {
-        let job = self.start_job(gfid)?;
+    async fn heal_inode(&self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome> {
+        let job = self.start_heal_job(gfid)?;
         let replies = self.lookup_copies(Loc::Inode(gfid)).await;
         let errors: Vec<Errno> =
             job.members.iter().filter_map(|at| replies[at].as_ref().err().copied()).collect();
@@ -199,31 +185,31 @@ impl Healer<'_> {
         if let Some(member) = named.iter().next().filter(|_| named != job.members) {
             // Healing the file clears the changelog that shows its right to the name, so wait for a lost brick.
             // After any other failure, only `heal full` repairs the name.
-            if Box::pin(self.set.names().heal_path(member, gfid)).await == Err(Errno::NOTCONN) {
+            if Box::pin(self.heal_path(member, gfid)).await == Err(Errno::NOTCONN) {
                 return Err(Errno::NOTCONN);
             }
         }
         if job.is_partial() {
             counters.retain(|counter| !blamed(&copies, *counter).intersection(job.members).is_empty());
-        } else if !self.set.split_brain().kinds(&job, &copies).is_empty()
-            && (self.set.self_heal.options.favorite_child.is_none()
-                || Box::pin(self.set.split_brain().elect_source(&job, None)).await.is_err())
+        } else if !self.split_brain_kinds(&job, &copies).is_empty()
+            && (self.self_heal.options.favorite_child.is_none()
+                || Box::pin(self.elect_source(&job, None)).await.is_err())
         {
-            self.set.split_brain().report(gfid, b"").await;
+            self.report_split_brain(gfid, b"").await;
         }
         Box::pin(self.heal_kinds(&job, &counters)).await
     }
 
-    pub fn is_anonymous_directory(self, gfid: Gfid) -> bool {
-        self.set.self_heal.anonymous_dir.as_ref().is_some_and(|it| it.gfid == gfid)
+    pub fn is_anonymous_directory(&self, gfid: Gfid) -> bool {
+        self.self_heal.anonymous_dir.as_ref().is_some_and(|it| it.gfid == gfid)
     }
 
     /// Heals an inode in every respect, whatever the options allow a mount.
-    pub async fn heal_now(self, gfid: Gfid) -> Result<()> {
-        self.heal(gfid, ALL_KINDS).await.map(drop)
+    pub async fn heal_now(&self, gfid: Gfid) -> Result<()> {
+        self.heal_inode(gfid, ALL_KINDS).await.map(drop)
     }
 
-    async fn heal_kinds(self, job: &HealJob<'_>, counters: &[TransactionType]) -> Result<HealOutcome> {
+    async fn heal_kinds(&self, job: &HealJob<'_>, counters: &[TransactionType]) -> Result<HealOutcome> {
         let mut outcomes = Vec::new();
         let mut needs_metadata = counters.contains(&TransactionType::Metadata);
         if counters.contains(&TransactionType::Data) {
@@ -233,7 +219,7 @@ impl Healer<'_> {
             outcomes.push(job.metadata().heal().await);
         }
         if counters.contains(&TransactionType::Entry) {
-            outcomes.push(self.set.names().heal_entries(job).await);
+            outcomes.push(self.heal_entries(job).await);
         }
         let rank = |outcome: &Result<HealOutcome>| match outcome {
             Err(Errno::IO) => 0,
@@ -252,14 +238,13 @@ impl Healer<'_> {
 
     /// The kinds of heal that an inode needs, because a changelog is set or the `present` copies differ
     /// (`afr_selfheal_unlocked_inspect`).
-    fn needed_heals(self, copies: &[BrickCopy], present: BrickSet) -> Vec<TransactionType> {
+    fn needed_heals(&self, copies: &[BrickCopy], present: BrickSet) -> Vec<TransactionType> {
         let is = |kind| present.iter().any(|place| copies[place].kind() == kind);
         let needs = |counter: &TransactionType| {
             let is_marked = !blamed(copies, *counter).is_empty()
                 || copies.iter().any(|copies| copies.dirty[*counter as usize] != 0);
-            let sizes_differ = || {
-                differ(copies, present.intersection(self.set.data_bricks()), |copies| copies.attributes.size)
-            };
+            let sizes_differ =
+                || differ(copies, present.intersection(self.data_bricks()), |copies| copies.attributes.size);
             match counter {
                 TransactionType::Data => {
                     is(FILE) && (is_marked || sizes_differ() || copies.iter().any(|it| it.is_damaged))
@@ -278,12 +263,12 @@ impl Healer<'_> {
 
     /// Blames a new or replaced brick for the whole root directory, so that self-heal fills it
     /// (`afr_handle_empty_brick`). Fails with ENOTCONN if no other brick is connected.
-    pub async fn mark_empty(self, empty: usize) -> Result<()> {
+    pub async fn mark_empty(&self, empty: usize) -> Result<()> {
         let empty = BrickSet::one(empty);
         let mut outcome = Err(Errno::NOTCONN);
         // No lock is needed: a healer subtracts only the counts that it has seen.
-        for member in self.set.up().difference(empty).iter() {
-            self.add_blame(member, ROOT, self.set.transaction_types(DIRECTORY), 1, empty).await?;
+        for member in self.up().difference(empty).iter() {
+            self.add_blame(member, ROOT, self.transaction_types(DIRECTORY), 1, empty).await?;
             outcome = Ok(());
         }
         outcome

@@ -6,7 +6,8 @@ use gluster_format::Gfid;
 use gluster_format::fop::{LockKind, Request};
 use gluster_format::rpc::Caller;
 
-use super::{Absence, Locker};
+use super::Absence;
+use super::Replicate;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::inode::Fds;
@@ -58,7 +59,7 @@ impl<'a> Lock<'a> {
     }
 }
 
-/// Locks held on a replica set. They are not released on drop: pass them to [`Locker::unlock`].
+/// Locks held on a replica set. They are not released on drop: pass them to [`Replicate::unlock`].
 #[derive(Debug)]
 pub(crate) struct HeldLocks<'a> {
     /// The credentials with the lock owner.
@@ -83,50 +84,47 @@ impl HeldLocks<'_> {
 #[derive(Default)]
 pub(super) struct LockPid(AtomicI32);
 
-impl Locker<'_> {
+impl Replicate {
     /// Sends the negative `pid` of an internal client in all later lock requests; see [`LockPid`].
-    pub fn lock_as_internal_client(self, pid: i32) {
-        self.set.lock_pid.0.store(pid, Ordering::Relaxed);
+    pub fn lock_as_internal_client(&self, pid: i32) {
+        self.lock_pid.0.store(pid, Ordering::Relaxed);
     }
 
     /// Credentials for internal operations: root, with a fresh lock owner.
-    pub(super) fn internal_caller(self) -> Caller<'static> {
-        let lock_owner = self.set.transport.new_lock_owner().to_be_bytes().to_vec();
-        let pid = self.set.lock_pid.0.load(Ordering::Relaxed);
+    pub(super) fn internal_caller(&self) -> Caller<'static> {
+        let lock_owner = self.transport.new_lock_owner().to_be_bytes().to_vec();
+        let pid = self.lock_pid.0.load(Ordering::Relaxed);
         Caller { pid, lock_owner: lock_owner.into(), ..Caller::default() }
     }
 
     /// Creates a lock owner. Upstream's bricks delay an UNLINK for any INODELK with a non-negative pid. A
     /// healer holds its self-heal lock while it waits for the writers' lock, under which rebalance unlinks
     /// files, so it needs a negative pid to avoid a deadlock.
-    fn owner_for(self, lock: Option<&Lock<'_>>) -> Caller<'static> {
+    fn owner_for(&self, lock: Option<&Lock<'_>>) -> Caller<'static> {
         match lock {
-            Some(Lock::Inode { domain, .. }) if self.set.self_heal.is_heal_domain(domain) => {
-                self.set.healer_caller()
-            }
+            Some(Lock::Inode { domain, .. }) if self.self_heal.is_heal_domain(domain) => self.healer_caller(),
             _ => self.internal_caller(),
         }
     }
 
     /// Takes `locks` in order on all connected bricks, under a new lock owner. Fails unless a quorum grants
     /// each, because fewer bricks exclude no other client.
-    pub async fn lock<'a>(self, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>> {
+    pub async fn lock<'a>(&self, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>> {
         self.lock_as(self.owner_for(locks.first()), locks).await
     }
 
     /// Takes a lock whose holder may wait for a migration of the file, and which therefore must not delay the
     /// migration's UNLINK: see [`Self::owner_for`].
-    pub async fn lock_without_delaying_unlink<'a>(self, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
-        self.lock_as(self.set.healer_caller(), vec![lock]).await
+    pub async fn lock_without_delaying_unlink<'a>(&self, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
+        self.lock_as(self.healer_caller(), vec![lock]).await
     }
 
-    async fn lock_as<'a>(self, owner: Caller<'static>, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>> {
+    async fn lock_as<'a>(&self, owner: Caller<'static>, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>> {
         let mut fills_left = locks.len();
         loop {
             match self.lock_in_order(owner.clone(), &locks).await {
                 Err(Refusal { missing: Some(gfid), .. })
-                    if fills_left > 0
-                        && Box::pin(self.set.names().fill_path(gfid, Absence::Unexplained)).await =>
+                    if fills_left > 0 && Box::pin(self.fill_path(gfid, Absence::Unexplained)).await =>
                 {
                     fills_left -= 1
                 }
@@ -136,14 +134,14 @@ impl Locker<'_> {
     }
 
     async fn lock_in_order<'a>(
-        self,
+        &self,
         owner: Caller<'static>,
         locks: &[Lock<'a>],
     ) -> Result<HeldLocks<'a>, Refusal> {
-        let connected = self.set.snapshot_connections();
+        let connected = self.snapshot_connections();
         let mut held =
             HeldLocks { owner, members: connected.still_connected(), connected, locks: Vec::new() };
-        if !self.set.has_quorum(held.members) {
+        if !self.has_quorum(held.members) {
             return Err(Refusal { errno: Errno::NOTCONN, missing: None });
         }
         for lock in locks {
@@ -162,32 +160,32 @@ impl Locker<'_> {
     }
 
     /// Takes a lock on all of `members` without waiting, or fails with EAGAIN.
-    pub async fn try_lock<'a>(self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
-        self.try_all(members, &lock).await.map_err(|(errno, _)| errno)
+    pub async fn try_lock<'a>(&self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
+        self.try_lock_all(members, &lock).await.map_err(|(errno, _)| errno)
     }
 
     /// Takes a lock on all of `members`, or fails with EAGAIN if another client holds it on most of them
     /// (`afr_selfheal_tie_breaker_inodelk`). That client then does the work. This waits otherwise.
-    pub async fn contend<'a>(self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
+    pub async fn contend_for_lock<'a>(&self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
         // If two healers hold half each, the one with the first brick wins.
         let is_mine = |granted: BrickSet| {
             2 * granted.len() + usize::from(granted.iter().next() == members.iter().next()) > members.len()
         };
-        match self.try_all(members, &lock).await {
+        match self.try_lock_all(members, &lock).await {
             Err((Errno::AGAIN, granted)) if is_mine(granted) => self.lock_on(members, lock).await,
             tried => tried.map_err(|(errno, _)| errno),
         }
     }
 
     /// The error comes with the bricks that had granted the lock.
-    async fn try_all<'a>(
-        self,
+    async fn try_lock_all<'a>(
+        &self,
         members: BrickSet,
         lock: &Lock<'a>,
     ) -> Result<HeldLocks<'a>, (Errno, BrickSet)> {
-        let (owner, connected) = (self.owner_for(Some(lock)), self.set.snapshot_connections());
+        let (owner, connected) = (self.owner_for(Some(lock)), self.snapshot_connections());
         let request = |member| lock.request(LockStep::Try(lock.kind()), member);
-        let tried = self.set.call(members, &owner, &[], request).await;
+        let tried = self.call(members, &owner, &[], request).await;
         let granted = tried.succeeded();
         let held = HeldLocks { owner, members: granted, connected, locks: vec![(lock.clone(), granted)] };
         if granted == members {
@@ -199,7 +197,7 @@ impl Locker<'_> {
     }
 
     /// Takes a lock, and fails with ENOTCONN unless exactly the bricks in `members` granted it.
-    pub async fn lock_on<'a>(self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
+    pub async fn lock_on<'a>(&self, members: BrickSet, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
         // The caller may hold the entry locks that healing a path needs.
         let owner = self.owner_for(Some(&lock));
         let held = self.lock_in_order(owner, &[lock]).await.map_err(|refusal| refusal.errno)?;
@@ -210,10 +208,9 @@ impl Locker<'_> {
         Err(Errno::NOTCONN)
     }
 
-    async fn lock_one(self, held: &HeldLocks<'_>, lock: &Lock<'_>) -> Result<BrickSet, Refusal> {
+    async fn lock_one(&self, held: &HeldLocks<'_>, lock: &Lock<'_>) -> Result<BrickSet, Refusal> {
         let ask = |bricks, step| {
-            self.set
-                .call_on(&held.connected, bricks, &held.owner, &[], move |member| lock.request(step, member))
+            self.call_on(&held.connected, bricks, &held.owner, &[], move |member| lock.request(step, member))
         };
         let mut replies = ask(held.members, LockStep::Try(lock.kind())).await;
         if replies.errors().any(|errno| errno == Errno::AGAIN) {
@@ -226,24 +223,24 @@ impl Locker<'_> {
             }
         }
         let granted = replies.succeeded().intersection(held.connected.still_connected());
-        if self.set.has_quorum(granted) {
+        if self.has_quorum(granted) {
             return Ok(granted);
         }
         ask(granted, LockStep::Unlock).await;
-        let missing = self.set.is_outvoted_by_absence(&replies).then(|| lock.inode());
+        let missing = self.is_outvoted_by_absence(&replies).then(|| lock.inode());
         Err(Refusal { errno: replies.error(), missing })
     }
 
     /// Releases one lock and waits for the bricks' replies.
-    pub async fn unlock_one(self, owner: &Caller<'_>, bricks: BrickSet, lock: &Lock<'_>) {
-        self.set.call(bricks, owner, &[], |member| lock.request(LockStep::Unlock, member)).await;
+    pub async fn unlock_one(&self, owner: &Caller<'_>, bricks: BrickSet, lock: &Lock<'_>) {
+        self.call(bricks, owner, &[], |member| lock.request(LockStep::Unlock, member)).await;
     }
 
     /// Releases the locks in reverse order, without waiting for replies.
-    pub fn unlock(self, held: HeldLocks<'_>) {
+    pub fn unlock(&self, held: HeldLocks<'_>) {
         for (lock, members) in held.locks.iter().rev() {
             let holders = members.intersection(held.connected.still_connected());
-            self.set.send(holders, &held.owner, |member| lock.request(LockStep::Unlock, member));
+            self.send(holders, &held.owner, |member| lock.request(LockStep::Unlock, member));
         }
     }
 }

@@ -7,7 +7,8 @@ use gluster_format::fop::{Attributes, FStat, Lookup, PrePost, Reply, Request, Rm
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::{Absence, DIRTY, Lock, Lookups, Replies, TransactionType};
+use super::Replicate;
+use super::{Absence, DIRTY, Lock, Replies, TransactionType};
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::inode::{DIRECTORY, FILE, Fds, Readable, ReadableEpoch, RequestedXattrs, is_link, kind};
@@ -123,30 +124,30 @@ fn differ<K: PartialEq>(replies: &LookupReplies<'_>, among: BrickSet, key: impl 
     keys.next().is_some_and(|first| keys.any(|other| other != first))
 }
 
-impl Lookups<'_> {
+impl Replicate {
     /// Looks up a name or gfid on all connected bricks. A name on which they disagree is healed first.
-    pub async fn lookup(self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult> {
+    pub async fn lookup(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult> {
         let found = self.lookup_and_reconcile(caller, place).await?;
         if matches!(place, Loc::Inode(_)) || !found.readable.is_split_brain() {
             return Ok(found);
         }
-        if Box::pin(self.set.split_brain().handle(&found)).await {
+        if Box::pin(self.handle_split_brain(&found)).await {
             return self.lookup_and_reconcile(caller, place).await;
         }
         // The good copy is on a disconnected brick (`afr_attempt_readsubvol_set`).
-        if self.set.quorum_count() > 0 && !found.is_from_all { Err(Errno::NOTCONN) } else { Ok(found) }
+        if self.quorum_count() > 0 && !found.is_from_all { Err(Errno::NOTCONN) } else { Ok(found) }
     }
 
     /// Like a lookup by gfid, but through descriptors, which still reach a file that has been unlinked.
-    pub async fn lookup_open(self, gfid: Gfid, fds: &Fds) -> Result<LookupResult> {
-        let epoch = self.set.readable_epoch();
+    pub async fn lookup_open(&self, gfid: Gfid, fds: &Fds) -> Result<LookupResult> {
+        let epoch = self.readable_epoch();
         let request =
-            |at: usize| Request::FStat(FStat { gfid, fd: fds[at], xdata: self.set.lookup_xdata.clone() });
-        let answers = self.set.call(self.set.up(), &Caller::default(), &[], request).await;
-        if !self.set.has_quorum(answers.succeeded()) {
+            |at: usize| Request::FStat(FStat { gfid, fd: fds[at], xdata: self.lookup_xdata.clone() });
+        let answers = self.call(self.up(), &Caller::default(), &[], request).await;
+        if !self.has_quorum(answers.succeeded()) {
             return Err(answers.error());
         }
-        self.set.arbitration().check(answers.replied()).await?;
+        self.check_thin_arbiter(answers.replied()).await?;
         let mut replies: LookupReplies<'_> = Vec::new();
         for (at, answer) in answers.successes() {
             replies.push((at, LookupResult::decode_fstat(answer)?));
@@ -154,33 +155,31 @@ impl Lookups<'_> {
         if replies.is_empty() { Err(answers.error()) } else { self.combine_lookups(&replies, epoch) }
     }
 
-    async fn lookup_and_reconcile(self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult> {
+    async fn lookup_and_reconcile(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult> {
         let mut look = self.lookup_once(caller, place).await;
         if matches!(look.1, Some(LookupMismatch::Attributes)) {
             look = self.lookup_once(caller, place).await;
         }
         if let ((Err(_), Some(LookupMismatch::Name)), Loc::Inode(gfid)) = (&look, place)
-            && Box::pin(self.set.names().fill_path(gfid, Absence::Unexplained)).await
+            && Box::pin(self.fill_path(gfid, Absence::Unexplained)).await
         {
             look = self.lookup_once(caller, place).await;
         }
         if let ((Err(Errno::NOTCONN), Some(LookupMismatch::Name)), Loc::Inode(gfid)) = (&look, place) {
-            Box::pin(self.set.names().await_removal(gfid)).await;
+            Box::pin(self.await_removal(gfid)).await;
             look = self.lookup_once(caller, place).await;
         }
         match (look, place) {
             ((_, Some(LookupMismatch::Name)), Loc::Name(parent, name)) => {
                 let reconcile = || Box::pin(self.reconcile_name(caller, parent, name));
                 match reconcile().await {
-                    Err(Errno::NOTCONN) if Box::pin(self.set.names().fill_name(parent, name)).await => {
-                        reconcile().await
-                    }
+                    Err(Errno::NOTCONN) if Box::pin(self.fill_name(parent, name)).await => reconcile().await,
                     found => found,
                 }
             }
             // No changelog records this difference, so the self-heal daemon will not find it.
             ((Ok(found), Some(LookupMismatch::Attributes)), _) => {
-                self.set.healer().heal_in_background(found.attributes.gfid);
+                self.heal_in_background(found.attributes.gfid);
                 Ok(found)
             }
             ((found, _), _) => found,
@@ -189,44 +188,43 @@ impl Lookups<'_> {
 
     /// Removes a directory from the bricks that have it empty and without a gfid. Such a copy may carry the
     /// MDS mark, but has missed every change since its MKDIR, so it must be made again and not adopted.
-    pub async fn remove_half_made_directory(self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) {
-        let lookups = self.set.call_lookup(self.set.up(), caller, Loc::Name(parent, name)).await;
+    pub async fn remove_half_made_directory(&self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) {
+        let lookups = self.call_lookup(self.up(), caller, Loc::Name(parent, name)).await;
         let removal = |_| Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() });
         // A directory with contents was put on the brick by hand. It stays, and gets a gfid.
-        self.set.call(lookups.failed_with(Errno::NODATA), caller, &[], removal).await;
+        self.call(lookups.failed_with(Errno::NODATA), caller, &[], removal).await;
     }
 
     /// Decodes the successful replies. Fails with ENOTCONN unless a quorum has replied.
-    fn decode_lookups<'a>(self, replies: &'a Replies) -> Result<LookupReplies<'a>> {
-        if !self.set.has_quorum(replies.replied()) {
+    fn decode_lookups<'a>(&self, replies: &'a Replies) -> Result<LookupReplies<'a>> {
+        if !self.has_quorum(replies.replied()) {
             return Err(Errno::NOTCONN);
         }
         replies.successes().map(|(place, answer)| Ok((place, answer.decode()?.0))).collect()
     }
 
     async fn lookup_once(
-        self,
+        &self,
         caller: &Caller<'_>,
         place: Loc<'_>,
     ) -> (Result<LookupResult>, Option<LookupMismatch>) {
-        let epoch = self.set.readable_epoch();
-        let answers = self.set.call_lookup(self.set.up(), caller, place).await;
-        for brick in self.set.all().difference(answers.replied()).iter() {
-            self.set.missed_lookups.record(brick, self.set.clock());
+        let epoch = self.readable_epoch();
+        let answers = self.call_lookup(self.up(), caller, place).await;
+        for brick in self.all().difference(answers.replied()).iter() {
+            self.missed_lookups.record(brick, self.clock());
         }
-        let arbitrated = self.set.arbitration().check(answers.replied()).await;
+        let arbitrated = self.check_thin_arbiter(answers.replied()).await;
         let replies = match arbitrated.and_then(|()| self.decode_lookups(&answers)) {
             Ok(replies) => replies,
             Err(errno) => return (Err(errno), None),
         };
         // A brick was killed after creating the name but before setting its gfid.
-        let is_half_made =
-            self.set.replica_count() > 1 && answers.errors().any(|errno| errno == Errno::NODATA);
+        let is_half_made = self.replica_count() > 1 && answers.errors().any(|errno| errno == Errno::NODATA);
         if replies.is_empty() {
             // A replaced brick is empty, so its ENOENT counts only if it is a source for the parent
             // directory.
             if let Loc::Name(parent, _) = place
-                && answers.replied() != self.set.all()
+                && answers.replied() != self.all()
             {
                 match Box::pin(self.entry_readable(caller, parent)).await {
                     Ok(sources) if sources.intersection(answers.replied()).is_empty() => {
@@ -239,22 +237,20 @@ impl Lookups<'_> {
             return (Err(answers.error()), is_half_made.then_some(LookupMismatch::Name));
         }
         let found = self.combine_lookups(&replies, epoch);
-        let (all, absent) = (self.set.all(), answers.absent());
+        let (all, absent) = (self.all(), answers.absent());
         let mismatch = if is_half_made || !absent.is_empty() || differ(&replies, all, |found| found.gfid) {
             Some(LookupMismatch::Name)
         } else {
             let unblamed = |counter| all.difference(self.accused(&replies, counter));
             let size = |found: &Iatt| (kind(found.mode) == FILE).then_some(found.size);
-            (differ(&replies, unblamed(TransactionType::Data).intersection(self.set.data_bricks()), size)
+            (differ(&replies, unblamed(TransactionType::Data).intersection(self.data_bricks()), size)
                 || differ(&replies, unblamed(TransactionType::Metadata), |it| (it.mode, it.uid, it.gid)))
             .then_some(LookupMismatch::Attributes)
         };
         let is_nameless = !absent.is_empty() && replies.iter().all(|(_, reply)| reply.body.pre.nlink == 0);
         match found {
             // The inode is being removed, or only a stale brick or a descriptor still has it.
-            Err(_)
-                if self.set.has_quorum(absent) || answers.succeeded().union(absent) == all || is_nameless =>
-            {
+            Err(_) if self.has_quorum(absent) || answers.succeeded().union(absent) == all || is_nameless => {
                 (Err(answers.error()), mismatch)
             }
             found => (found, mismatch),
@@ -262,35 +258,35 @@ impl Lookups<'_> {
     }
 
     /// The bricks that have all entries of `directory`.
-    async fn entry_readable(self, caller: &Caller<'_>, directory: Gfid) -> Result<BrickSet> {
+    async fn entry_readable(&self, caller: &Caller<'_>, directory: Gfid) -> Result<BrickSet> {
         Ok(self.lookup_once(caller, Loc::Inode(directory)).await.0?.readable.data)
     }
 
     /// Resolves a name on which the bricks disagree, under an entry lock. A client may be changing the name,
     /// or may have died doing so without setting a dirty mark.
-    async fn reconcile_name(self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> Result<LookupResult> {
+    async fn reconcile_name(&self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) -> Result<LookupResult> {
         // If the heal fails otherwise, the directory's changelog decides below.
-        let heal = || Box::pin(self.set.names().heal_name_and_former_names(parent, name));
-        let is_split = self.set.up() == self.set.all()
+        let heal = || Box::pin(self.heal_name_and_former_names(parent, name));
+        let is_split = self.up() == self.all()
             && match heal().await {
                 Err(Errno::NOENT | Errno::STALE) => {
-                    Box::pin(self.set.names().fill_path(parent, Absence::Unexplained)).await
+                    Box::pin(self.fill_path(parent, Absence::Unexplained)).await
                         && heal().await == Err(Errno::IO)
                 }
                 healed => healed == Err(Errno::IO),
             };
-        let locks = vec![Lock::Entry { domain: &self.set.name, directory: parent, name }];
-        let held = self.set.locker().lock(locks).await?;
-        let epoch = self.set.readable_epoch();
+        let locks = vec![Lock::Entry { domain: &self.name, directory: parent, name }];
+        let held = self.lock(locks).await?;
+        let epoch = self.readable_epoch();
         let sources = self.entry_readable(caller, parent).await;
-        let answers = self.set.call_lookup(held.holders(), caller, Loc::Name(parent, name)).await;
-        self.set.locker().unlock(held);
+        let answers = self.call_lookup(held.holders(), caller, Loc::Name(parent, name)).await;
+        self.unlock(held);
         if is_split && !answers.failed_with(Errno::NODATA).is_empty() {
             return Err(Errno::IO);
         }
         if matches!(sources, Err(Errno::NOENT | Errno::STALE))
             && !answers.succeeded().is_empty()
-            && !Box::pin(self.set.names().is_in_parked_tree(answers.succeeded(), parent)).await
+            && !Box::pin(self.is_in_parked_tree(answers.succeeded(), parent)).await
         {
             // If a power cut has taken the directory from the other bricks, its heal brings the name back.
             return Err(Errno::NOTCONN);
@@ -303,16 +299,15 @@ impl Lookups<'_> {
         }
         if sources_with_name.is_empty()
             && !sources_without_name.is_empty()
-            && !self.set.intersects_every_quorum(bricks_of(&replies))
+            && !self.intersects_every_quorum(bricks_of(&replies))
         {
             // A source that lacks the name but is blamed for the inode's data may have lost the name in a
             // power failure.
             let may_have_lost_name =
                 sources_without_name.difference(self.accused(&replies, TransactionType::Data)).is_empty();
-            let may_be_outvoted =
-                self.set.intersects_every_quorum(self.set.all().difference(answers.absent()));
-            let is_undecided = may_have_lost_name && may_be_outvoted
-                || Box::pin(self.set.names().is_undecided(parent, name)).await;
+            let may_be_outvoted = self.intersects_every_quorum(self.all().difference(answers.absent()));
+            let is_undecided =
+                may_have_lost_name && may_be_outvoted || Box::pin(self.is_undecided(parent, name)).await;
             return Err(if is_undecided { Errno::NOTCONN } else { Errno::NOENT });
         }
         let deciding = if sources_with_name.is_empty() { bricks_of(&replies) } else { sources_with_name };
@@ -326,27 +321,27 @@ impl Lookups<'_> {
         self.combine_lookups(&replies, epoch)
     }
 
-    fn accused(self, replies: &LookupReplies<'_>, counter: TransactionType) -> BrickSet {
-        replies.iter().fold(BrickSet::NONE, |all, (_, it)| all.union(self.set.blamed_in(&it.xdata, counter)))
+    fn accused(&self, replies: &LookupReplies<'_>, counter: TransactionType) -> BrickSet {
+        replies.iter().fold(BrickSet::NONE, |all, (_, it)| all.union(self.blamed_in(&it.xdata, counter)))
     }
 
     /// Whether a quorum blames `brick`. If every brick is blamed, self-heal picks its sources among those
     /// that no quorum blames.
     fn is_blamed_by_quorum(
-        self,
+        &self,
         replies: &LookupReplies<'_>,
         counter: TransactionType,
         brick: usize,
     ) -> bool {
         let accusers =
-            replies.iter().filter(|(_, reply)| self.set.blamed_in(&reply.xdata, counter).contains(brick));
-        self.set.has_quorum(accusers.map(|(by, _)| *by).collect())
+            replies.iter().filter(|(_, reply)| self.blamed_in(&reply.xdata, counter).contains(brick));
+        self.has_quorum(accusers.map(|(by, _)| *by).collect())
     }
 
     /// Drops copies that are shorter than the longest clean one (`afr_accuse_smallfiles`). Appends are not
     /// flushed before the post-op, so a power failure can leave a short copy that no changelog blames. A
     /// dirty copy's size is ignored, because a write or truncation may be in progress.
-    fn longest(replies: &LookupReplies<'_>, among: BrickSet) -> BrickSet {
+    fn longest_copies(replies: &LookupReplies<'_>, among: BrickSet) -> BrickSet {
         let is_dirty = |reply: &Reply<'_, PrePost>| {
             TransactionType::Data.is_set(reply.xdata.get(DIRTY).and_then(Value::as_bytes).unwrap_or_default())
         };
@@ -358,15 +353,15 @@ impl Lookups<'_> {
 
     /// Combines the replies about one inode. Fails with ENOTCONN unless a quorum has the inode: fewer bricks
     /// may not know that they are stale.
-    fn combine_lookups(self, replies: &LookupReplies<'_>, epoch: ReadableEpoch) -> Result<LookupResult> {
+    fn combine_lookups(&self, replies: &LookupReplies<'_>, epoch: ReadableEpoch) -> Result<LookupResult> {
         let present = bricks_of(replies);
-        ensure(self.set.has_quorum(present), Errno::NOTCONN)?;
+        ensure(self.has_quorum(present), Errno::NOTCONN)?;
         let Iatt { gfid, mode, .. } = replies[0].1.body.pre;
         let unblamed = |counter| present.difference(self.accused(replies, counter));
         let data = match kind(mode) {
-            DIRECTORY if unblamed(TransactionType::Entry).is_empty() && present == self.set.all() => {
+            DIRECTORY if unblamed(TransactionType::Entry).is_empty() && present == self.all() => {
                 let sane = replies.iter().filter(|(at, reply)| {
-                    !self.set.blamed_in(&reply.xdata, TransactionType::Entry).contains(*at)
+                    !self.blamed_in(&reply.xdata, TransactionType::Entry).contains(*at)
                 });
                 sane.map(|(at, _)| *at)
                     .filter(|at| !self.is_blamed_by_quorum(replies, TransactionType::Entry, *at))
@@ -374,13 +369,13 @@ impl Lookups<'_> {
             }
             DIRECTORY => unblamed(TransactionType::Entry),
             _ => {
-                let current = unblamed(TransactionType::Data).intersection(self.set.data_bricks());
-                Self::longest(replies, intact_if_any(replies, current))
+                let current = unblamed(TransactionType::Data).intersection(self.data_bricks());
+                Self::longest_copies(replies, intact_if_any(replies, current))
             }
         };
         let mut readable = Readable::new(data, unblamed(TransactionType::Metadata), epoch);
-        self.set.healer().apply_heal_policy(gfid, mode, present, &mut readable);
-        let choice = readable.is_split_brain().then(|| self.set.split_brain().choice(&gfid)).flatten();
+        self.apply_heal_policy(gfid, mode, present, &mut readable);
+        let choice = readable.is_split_brain().then(|| self.split_brain_choice(&gfid)).flatten();
         // A file without good data is unreadable, but its good metadata still has the size of a sharded file.
         let good_metadata =
             if choice.is_some() { BrickSet::NONE } else { unblamed(TransactionType::Metadata) };
@@ -388,7 +383,7 @@ impl Lookups<'_> {
             let is_ruled_out = |at| {
                 first.is_empty()
                     && (self.is_blamed_by_quorum(replies, counter, at)
-                        || counter == TransactionType::Data && !self.set.data_bricks().contains(at))
+                        || counter == TransactionType::Data && !self.data_bricks().contains(at))
             };
             let rank =
                 |at: usize| (choice != Some(at), !first.contains(at), is_ruled_out(at), !second.contains(at));
@@ -408,7 +403,7 @@ impl Lookups<'_> {
         let (atime, atime_nsec) =
             atimes.max().unwrap_or((contents.body.pre.atime, contents.body.pre.atime_nsec));
         let mut requested = RequestedXattrs::default();
-        if !self.set.requested_xattrs.is_empty() && kind(mode) == FILE {
+        if !self.requested_xattrs.is_empty() && kind(mode) == FILE {
             let is_source = |at: usize, other| good_metadata.contains(at) || std::ptr::eq(other, reply);
             let sources: BrickSet =
                 replies.iter().filter(|(at, other)| is_source(*at, other)).map(|(at, _)| *at).collect();
@@ -416,8 +411,8 @@ impl Lookups<'_> {
             let is_stale = |at: &usize| self.is_blamed_by_quorum(replies, TransactionType::Metadata, *at);
             let stale = self.accused(replies, TransactionType::Metadata).filter(is_stale);
             let xdata = replies.iter().map(|(at, reply)| (*at, &reply.xdata));
-            let (is_complete, blamed) = (sources.union(stale) == self.set.all(), present.difference(sources));
-            requested = RequestedXattrs::new(self.set.requested_xattrs, xdata, is_complete).without(blamed);
+            let (is_complete, blamed) = (sources.union(stale) == self.all(), present.difference(sources));
+            requested = RequestedXattrs::new(self.requested_xattrs, xdata, is_complete).without(blamed);
         }
         let sizes =
             replies.iter().filter(|(at, _)| readable.data.contains(*at)).map(|(_, it)| it.body.pre.size);
@@ -425,8 +420,8 @@ impl Lookups<'_> {
             longest: sizes.fold(contents.body.pre.size, u64::max),
             requested,
             attributes: Iatt { mode, uid, gid, atime, atime_nsec, ..contents.body.pre },
-            is_from_all: present == self.set.all(),
-            has_stale_metadata: good_metadata.is_empty() && choice.is_none() && present != self.set.all(),
+            is_from_all: present == self.all(),
+            has_stale_metadata: good_metadata.is_empty() && choice.is_none() && present != self.all(),
             ..LookupResult::new(reply, readable)
         })
     }

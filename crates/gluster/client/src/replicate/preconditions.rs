@@ -21,13 +21,13 @@ impl Replicate {
         let has_rejoined =
             held.members.iter().any(|brick| self.missed_lookups.is_recent(brick, self.clock()));
         if has_rejoined && matches!(request, Request::Rename(_) | Request::Unlink(_)) {
-            Box::pin(self.names().heal_locked_names(held.members, &transaction.targets)).await;
+            Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
         }
         if (has_rejoined || held.members != self.all())
             && let Request::Link(link) = request
             && Box::pin(self.check_name_is_free(held, link.new_parent, &link.new_name)).await.is_err()
         {
-            Box::pin(self.names().heal_locked_names(held.members, &transaction.targets)).await;
+            Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
             Box::pin(self.check_name_is_free(held, link.new_parent, &link.new_name)).await?;
         }
         if (has_rejoined || held.members != self.all())
@@ -39,7 +39,7 @@ impl Replicate {
         if let Some(target) = transaction.removed_directory()
             && matches!(request, Request::Rename(_))
         {
-            Box::pin(self.names().check_removable(target)).await?;
+            Box::pin(self.check_removable(target)).await?;
         }
         Ok(())
     }

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use gluster_format::Gfid;
 use gluster_format::volfile::Volume;
 
-use super::{Reader, Replies, TransactionType};
+use super::Replicate;
+use super::{Replies, TransactionType};
 use crate::brick_set::BrickSet;
 use crate::inode::{Inode, Readable};
 use crate::state::TranslatorState;
@@ -124,10 +125,10 @@ const fn narrow(members: BrickSet, preferred: BrickSet) -> BrickSet {
     if members.intersection(preferred).is_empty() { members } else { members.intersection(preferred) }
 }
 
-impl Reader<'_> {
+impl Replicate {
     /// The bricks that may serve a read. Empty means that the read must fail.
     pub(super) fn read_candidates(
-        self,
+        &self,
         inode: &Inode,
         readable: Readable,
         counter: TransactionType,
@@ -137,27 +138,26 @@ impl Reader<'_> {
             good
         } else if inode.is_directory()
             && counter != TransactionType::Metadata
-            && self.set.up() == self.set.all()
-            && self.set.is_of_current_epoch(&readable)
+            && self.up() == self.all()
+            && self.is_of_current_epoch(&readable)
         {
             // The directory's entries are about to be merged. Until then, list any brick's, as upstream does.
-            self.set.all()
+            self.all()
         } else {
-            self.set.split_brain().choice(&inode.gfid).map_or(BrickSet::NONE, BrickSet::one)
+            self.split_brain_choice(&inode.gfid).map_or(BrickSet::NONE, BrickSet::one)
         }
     }
 
     /// The bricks in `members` that run on this machine, or all of them if none does.
-    pub(super) fn nearest(self, members: BrickSet) -> BrickSet {
-        narrow(members, members.filter(|at| self.set.transport.is_local(self.set.bricks[*at].number)))
+    pub(super) fn nearest_bricks(&self, members: BrickSet) -> BrickSet {
+        narrow(members, members.filter(|at| self.transport.is_local(self.bricks[*at].number)))
     }
 
-    pub(super) fn describe_read_policy(self, state: &mut TranslatorState) {
-        let policy = &self.set.read_policy;
-        let is_local = |replica: &usize| {
-            policy.prefers_local && self.set.transport.is_local(self.set.bricks[*replica].number)
-        };
-        let preferred = policy.preferred.or_else(|| self.set.data_bricks().iter().find(is_local));
+    pub(super) fn describe_read_policy(&self, state: &mut TranslatorState) {
+        let policy = &self.read_policy;
+        let is_local =
+            |replica: &usize| policy.prefers_local && self.transport.is_local(self.bricks[*replica].number);
+        let preferred = policy.preferred.or_else(|| self.data_bricks().iter().find(is_local));
         state.add("read_child", preferred.map_or(-1, |replica| replica as isize));
         let mode: u8 = match policy.mode {
             ReadHashMode::First => 0,
@@ -170,27 +170,27 @@ impl Reader<'_> {
         state.add("read-hash-mode", mode);
     }
 
-    pub(super) fn read_child(self, gfid: &Gfid, candidates: BrickSet, readable: Readable) -> Option<usize> {
-        let policy = &self.set.read_policy;
-        let among = narrow(candidates, self.set.data_bricks());
+    pub(super) fn read_child(&self, gfid: &Gfid, candidates: BrickSet, readable: Readable) -> Option<usize> {
+        let policy = &self.read_policy;
+        let among = narrow(candidates, self.data_bricks());
         // Replies carry attributes, so prefer a brick with both good data and good metadata.
         let among = narrow(among, readable.data.intersection(readable.metadata));
         let among = narrow(among, policy.preferred.map_or(BrickSet::NONE, BrickSet::one));
-        policy.by_mode(gfid, if policy.prefers_local { self.nearest(among) } else { among })
+        policy.by_mode(gfid, if policy.prefers_local { self.nearest_bricks(among) } else { among })
     }
 
     /// Awaits a read from one brick, and records its load and latency if the read policy uses them.
-    pub(super) async fn measured(self, replica: usize, read: impl Future<Output = Replies>) -> Replies {
-        let policy = &self.set.read_policy;
+    pub(super) async fn measured_read(&self, replica: usize, read: impl Future<Output = Replies>) -> Replies {
+        let policy = &self.read_policy;
         if matches!(policy.mode, ReadHashMode::First | ReadHashMode::Hash(_)) {
             return read.await;
         }
-        let start = self.set.clock();
+        let start = self.clock();
         policy.loads[replica].reads.fetch_add(1, Relaxed);
         let outcome = read.await;
         policy.loads[replica].reads.fetch_sub(1, Relaxed);
         policy.record_size(replica, outcome.successes().map(|(_, reply)| reply.record.len()).sum());
-        policy.record_latency(replica, self.set.clock().saturating_sub(start).as_nanos() as u64);
+        policy.record_latency(replica, self.clock().saturating_sub(start).as_nanos() as u64);
         outcome
     }
 }

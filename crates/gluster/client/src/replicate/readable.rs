@@ -50,22 +50,22 @@ impl Replicate {
         // Another client's blaming of a brick first recalls our leases.
         let is_current = |known: &Readable| {
             self.is_of_current_epoch(known)
-                && !self.arbitration().is_needed()
-                && self.leases().is_leased_since(&inode.gfid, known.epoch.time)
+                && !self.needs_thin_arbiter()
+                && self.is_leased_since(&inode.gfid, known.epoch.time)
         };
         // A split-brain is never cached, because it may be resolved at any time.
         if let Some(known) = known.filter(|known| is_current(known) && !known.is_split_brain()) {
             return Ok(known);
         }
         let (caller, place) = (Caller::default(), Loc::Inode(inode.gfid));
-        let found = match Box::pin(self.lookups().lookup(&caller, place)).await {
-            Ok(found) if Box::pin(self.split_brain().handle(&found)).await => {
-                Box::pin(self.lookups().lookup(&caller, place)).await
+        let found = match Box::pin(self.lookup(&caller, place)).await {
+            Ok(found) if Box::pin(self.handle_split_brain(&found)).await => {
+                Box::pin(self.lookup(&caller, place)).await
             }
             // Upstream's bricks reach an unlinked file only through its descriptors.
             Err(errno @ (Errno::NOENT | Errno::STALE)) if known.is_none() => {
                 let fds = inode.open_fds().filter(|fds| fds.subvolume == self.index).ok_or(errno)?;
-                Box::pin(self.lookups().lookup_open(inode.gfid, &fds)).await
+                Box::pin(self.lookup_open(inode.gfid, &fds)).await
             }
             found => found,
         };

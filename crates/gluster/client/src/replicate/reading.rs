@@ -3,38 +3,39 @@
 use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
 
-use super::{Reader, TransactionType};
+use super::Replicate;
+use super::TransactionType;
 use crate::brick_set::BrickSet;
 use crate::{Errno, Inode, RawReply, Result};
 
-impl Reader<'_> {
+impl Replicate {
     /// Sends a request to one brick with a good copy, and fails over to another if it disconnects or cannot read it. Also returns
     /// the replica index of that brick.
     pub async fn read_from<'r>(
-        self,
+        &self,
         inode: &Inode,
         caller: &Caller<'_>,
         counter: TransactionType,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<(usize, RawReply)> {
         loop {
-            let epoch = self.set.transport.epoch();
+            let epoch = self.transport.epoch();
             match self.try_to_read(inode, caller, counter, &request).await {
                 // The set of connected bricks has changed, so a retry may succeed.
-                Err(Errno::IO | Errno::NOTCONN) if self.set.transport.epoch() != epoch => {}
+                Err(Errno::IO | Errno::NOTCONN) if self.transport.epoch() != epoch => {}
                 outcome => return outcome,
             }
         }
     }
 
     async fn try_to_read<'r>(
-        self,
+        &self,
         inode: &Inode,
         caller: &Caller<'_>,
         counter: TransactionType,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<(usize, RawReply)> {
-        let readable = self.set.readable(inode).await?;
+        let readable = self.readable(inode).await?;
         let mut members = self.read_candidates(inode, readable, counter);
         if members.is_empty() {
             // No brick has a good copy: split-brain.
@@ -43,7 +44,7 @@ impl Reader<'_> {
         let mut error = Errno::NOTCONN;
         while let Some(replica) = self.read_child(&inode.gfid, members, readable) {
             let one = BrickSet::one(replica);
-            match self.measured(replica, self.set.call(one, caller, &[], &request)).await.into_best(one) {
+            match self.measured_read(replica, self.call(one, caller, &[], &request)).await.into_best(one) {
                 Err(Errno::NOTCONN) => members = members.difference(one),
                 Err(Errno::IO) => (members, error) = (members.difference(one), Errno::IO),
                 // A brick loses a removed file that it does not have open, as after an OPEN that the removal has overtaken.

@@ -13,7 +13,7 @@ impl Replicate {
             state.add(format!("child_up[{at}]"), u8::from(up.contains(at)));
             state.add(format!("pending_key[{at}]"), &brick.pending_key);
         }
-        self.reader().describe_read_policy(&mut state);
+        self.describe_read_policy(&mut state);
         state.add("use-anonymous-inode", u8::from(self.self_heal.uses_anonymous_inodes()));
         match self.quorum {
             Quorum::None | Quorum::Fixed(0) => state.add("quorum-type", "none"),

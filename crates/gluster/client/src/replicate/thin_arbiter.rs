@@ -15,7 +15,7 @@ use gluster_format::open_flags::O_RDWR;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
-use super::{Arbitration, Replicate, TransactionType};
+use super::{Replicate, TransactionType};
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::healer_client::{HealerClient, PENDING_INDEX};
@@ -107,14 +107,13 @@ impl ArbiterFile<'_> {
     }
 }
 
-impl<'s> Arbitration<'s> {
+impl Replicate {
     /// Finds the set's file, and creates it if it is missing.
-    async fn file(self, arbiter: &ThinArbiter) -> Result<ArbiterFile<'s>> {
-        let (client, name) =
-            (HealerClient::new(&self.set.transport, arbiter.number), arbiter.file.as_bytes());
+    async fn thin_arbiter_file<'s>(&'s self, arbiter: &ThinArbiter) -> Result<ArbiterFile<'s>> {
+        let (client, name) = (HealerClient::new(&self.transport, arbiter.number), arbiter.file.as_bytes());
         let mut found = client.lookup(ROOT, name).await;
         if matches!(found, Err(Errno::NOENT)) {
-            let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(self.set.transport.new_gfid()))]);
+            let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(self.transport.new_gfid()))]);
             let create =
                 Create { parent: ROOT, flags: O_RDWR, mode: 0o664, umask: 0, name: name.into(), xdata };
             // If another client has been faster, the lookup finds its file.
@@ -122,50 +121,45 @@ impl<'s> Arbitration<'s> {
                 let Created { attributes, fd, .. } = answer.body::<Created>()?;
                 let release =
                     Request::Release(Release { gfid: attributes.gfid, fd: fd as i64, ..Release::default() });
-                drop(self.set.transport.call(
-                    arbiter.number,
-                    &Caller::default(),
-                    &release,
-                    Payload::default(),
-                ));
+                drop(self.transport.call(arbiter.number, &Caller::default(), &release, Payload::default()));
             }
             found = client.lookup(ROOT, name).await;
         }
         // ENOENT or ESTALE would be taken for an answer about the application's file.
         let gfid = found.map_err(|_| Errno::NOTCONN)?.gfid;
-        Ok(ArbiterFile { set: self.set, number: arbiter.number, gfid, owner: self.set.healer_caller() })
+        Ok(ArbiterFile { set: self, number: arbiter.number, gfid, owner: self.healer_caller() })
     }
 
     /// Creates the set's file at mount time, as upstream does (`afr_ta_id_file_check`). Administrators take it as
     /// the sign that the thin arbiter works.
-    pub async fn prepare(self) {
-        if let Some(arbiter) = &self.set.thin_arbiter {
+    pub async fn prepare_thin_arbiter(&self) {
+        if let Some(arbiter) = &self.thin_arbiter {
             // If this fails, the first change that needs the file creates it.
-            let _ = Box::pin(self.file(arbiter)).await;
+            let _ = Box::pin(self.thin_arbiter_file(arbiter)).await;
         }
     }
 
     /// Whether only the thin arbiter can tell if the connected brick is up to date.
-    pub fn is_needed(self) -> bool {
-        self.set.thin_arbiter.is_some() && self.set.up() != self.set.all()
+    pub fn needs_thin_arbiter(&self) -> bool {
+        self.thin_arbiter.is_some() && self.up() != self.all()
     }
 
     /// Handles a notice that a healer wants this client's lock in `domain`.
-    pub fn yield_verdict(self, domain: &[u8]) {
-        if let Some(arbiter) = self.set.thin_arbiter.as_ref().filter(|_| domain == NOTIFY_DOMAIN.as_bytes()) {
+    pub fn yield_verdict(&self, domain: &[u8]) {
+        if let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| domain == NOTIFY_DOMAIN.as_bytes()) {
             arbiter.cache.recall();
         }
     }
 
     /// Fails if `replied` is one brick, and the thin arbiter blames it (EIO) or cannot be asked (ENOTCONN).
-    pub(super) async fn check(self, replied: BrickSet) -> Result<()> {
-        let Some(arbiter) = self.set.thin_arbiter.as_ref().filter(|_| replied.len() == 1) else {
+    pub(super) async fn check_thin_arbiter(&self, replied: BrickSet) -> Result<()> {
+        let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| replied.len() == 1) else {
             return Ok(());
         };
-        if arbiter.cache.against(self.set.all().difference(replied)).is_some() {
+        if arbiter.cache.against(self.all().difference(replied)).is_some() {
             return Ok(());
         }
-        let read = async { self.file(arbiter).await?.add(NO_COUNTS).await };
+        let read = async { self.thin_arbiter_file(arbiter).await?.add(NO_COUNTS).await };
         let counts = Box::pin(read).await.map_err(|_| Errno::NOTCONN)?;
         if replied.iter().any(|brick| counts[brick] != [0; 3]) { Err(Errno::IO) } else { Ok(()) }
     }
@@ -174,13 +168,13 @@ impl<'s> Arbitration<'s> {
     /// same. Fails with EIO if the thin arbiter blames that one, so a stale brick never blames the good one.
     ///
     /// The lock covers both steps. A healer that came between them would find the brick's index empty, and clear the counts.
-    pub(super) async fn blame<T>(
-        self,
+    pub(super) async fn blame_on_thin_arbiter<T>(
+        &self,
         missed: BrickSet,
         kinds: &[TransactionType],
         record: impl Future<Output = T>,
     ) -> Result<T> {
-        let Some(arbiter) = self.set.thin_arbiter.as_ref().filter(|_| missed.len() == 1) else {
+        let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| missed.len() == 1) else {
             return Ok(record.await);
         };
         let mut counts = NO_COUNTS;
@@ -189,11 +183,11 @@ impl<'s> Arbitration<'s> {
         }
         let blame = async {
             if let Some(verdict) = arbiter.cache.against(missed) {
-                let (number, owner) = (arbiter.number, self.set.healer_caller());
-                let file = ArbiterFile { set: self.set, number, gfid: verdict.gfid(), owner };
+                let (number, owner) = (arbiter.number, self.healer_caller());
+                let file = ArbiterFile { set: self, number, gfid: verdict.gfid(), owner };
                 return file.under(&verdict, record).await.inspect_err(|_| arbiter.cache.recall());
             }
-            let file = self.file(arbiter).await?;
+            let file = self.thin_arbiter_file(arbiter).await?;
             let (recalls, verdict) = (arbiter.cache.recalls(), Verdict::lock(&file, missed).await);
             let both = async {
                 file.add(counts).await?;
@@ -207,8 +201,8 @@ impl<'s> Arbitration<'s> {
     }
 
     /// Reads the counts before a crawl of the brick `source`. Returns `None` unless they blame the other brick.
-    pub(super) async fn counts(self, source: usize) -> Option<Counts> {
-        let file = self.file(self.set.thin_arbiter.as_ref()?).await.ok()?;
+    pub(super) async fn thin_arbiter_counts(&self, source: usize) -> Option<Counts> {
+        let file = self.thin_arbiter_file(self.thin_arbiter.as_ref()?).await.ok()?;
         let blames_sink = |counts: &Counts| counts[source] == [0; 3] && *counts != NO_COUNTS;
         file.add(NO_COUNTS).await.ok().filter(blames_sink)?;
         file.exclusively(file.add(NO_COUNTS)).await.ok().filter(blames_sink)
@@ -216,16 +210,16 @@ impl<'s> Arbitration<'s> {
 
     /// Clears the counts if the brick `source` has nothing left to heal, and they still equal those from `before`
     /// its crawl.
-    pub(super) async fn clear(self, source: usize, before: Counts) -> Result<()> {
-        let Some(arbiter) = &self.set.thin_arbiter else { return Ok(()) };
-        let brick = self.set.brick(source);
+    pub(super) async fn clear_thin_arbiter(&self, source: usize, before: Counts) -> Result<()> {
+        let Some(arbiter) = &self.thin_arbiter else { return Ok(()) };
+        let brick = self.brick(source);
         let mut index = brick.open_directory(brick.index_gfid(PENDING_INDEX).await?).await?;
         while let Some(names) = index.next_names().await? {
             if names.iter().any(|name| uuid::Uuid::try_parse_ascii(name).is_ok()) {
                 return Ok(());
             }
         }
-        let file = self.file(arbiter).await?;
+        let file = self.thin_arbiter_file(arbiter).await?;
         let clear = async {
             if file.add(NO_COUNTS).await? == before {
                 file.add(before.map(|counts| counts.map(i32::wrapping_neg))).await?;

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::changelog::ChangelogVerdict;
 use super::heal::tombstones::{self, ENTRY_IN_KEY};
-use super::{HeldLocks, Loc, Lock, Replicate, Replies, TransactionType, Transactor};
+use super::{HeldLocks, Loc, Lock, Replicate, Replies, TransactionType};
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
@@ -62,28 +62,28 @@ pub(super) fn bricks_with(inodes: &[(usize, Gfid)], gfid: Gfid) -> BrickSet {
     inodes.iter().filter(|(_, other)| *other == gfid).map(|(at, _)| *at).collect()
 }
 
-impl Transactor<'_> {
+impl Replicate {
     /// Locks, runs the transaction on the bricks and unlocks. Returns the bricks' replies if a quorum
     /// succeeded.
     pub async fn transact<'r>(
-        self,
+        &self,
         caller: &Caller<'_>,
         transaction: Transaction<'_>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies> {
-        if self.set.bricks.len() == 1 {
-            return self.transact_single(self.set.snapshot_connections(), caller, request).await;
+        if self.bricks.len() == 1 {
+            return self.transact_single(self.snapshot_connections(), caller, request).await;
         }
         let mut is_first = true;
         loop {
-            let held = self.set.locker().lock(transaction.locks.clone()).await?;
+            let held = self.lock(transaction.locks.clone()).await?;
             let done = self.transact_locked(&held, caller, &transaction, &request).await;
-            self.set.locker().unlock(held);
+            self.unlock(held);
             match done {
                 // Heal after unlocking, because a layout writer locks metadata before entries. If the heal
                 // fails, so does the retry.
                 Err(LAYOUTS_DIFFER) if is_first => {
-                    let _ = Box::pin(self.set.healer().reconcile_metadata(transaction.targets[0].0)).await;
+                    let _ = Box::pin(self.reconcile_metadata(transaction.targets[0].0)).await;
                 }
                 Err(LAYOUTS_DIFFER) => return Err(Errno::IO),
                 done => return done,
@@ -94,29 +94,29 @@ impl Transactor<'_> {
 
     /// Runs a transaction that creates nothing. Fails with ENOTCONN unless `is_allowed` holds once it has its locks.
     pub async fn transact_if<'r>(
-        self,
+        &self,
         caller: &Caller<'_>,
         transaction: Transaction<'_>,
         is_allowed: impl Fn() -> bool,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies> {
-        let locks = if self.set.bricks.len() == 1 { Vec::new() } else { transaction.locks.clone() };
-        let held = self.set.locker().lock(locks).await?;
+        let locks = if self.bricks.len() == 1 { Vec::new() } else { transaction.locks.clone() };
+        let held = self.lock(locks).await?;
         let done = match is_allowed() {
             true => self.transact_locked(&held, caller, &transaction, request).await,
             false => Err(Errno::NOTCONN),
         };
-        self.set.locker().unlock(held);
+        self.unlock(held);
         done
     }
 
     async fn transact_single<'r>(
-        self,
+        &self,
         connected: ConnectionSnapshot,
         caller: &Caller<'_>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies> {
-        let replies = self.set.call_on(&connected, self.set.all(), caller, &[], request).await;
+        let replies = self.call_on(&connected, self.all(), caller, &[], request).await;
         if replies.succeeded().is_empty() {
             Err(replies.error())
         } else {
@@ -126,34 +126,31 @@ impl Transactor<'_> {
 
     /// Runs a transaction whose locks the caller already holds.
     pub async fn transact_locked<'r>(
-        self,
+        &self,
         held: &HeldLocks<'_>,
         caller: &Caller<'_>,
         transaction: &Transaction<'_>,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies> {
-        if self.set.bricks.len() == 1 {
+        if self.bricks.len() == 1 {
             return self.transact_single(held.connected.clone(), caller, request).await;
         }
         if transaction.kind == TransactionType::Entry && transaction.creates.is_none() {
-            self.set.check_preconditions(held, transaction, &request(0)).await?;
+            self.check_preconditions(held, transaction, &request(0)).await?;
         }
-        let locked = LockedTransaction { set: self.set, held, transaction };
-        let marked =
-            if held.holders() == self.set.all() { None } else { Some(Box::pin(locked.pre_op()).await?) };
-        if transaction.creates.is_some()
-            && marked.is_some_and(|verdict| !self.set.has_quorum(verdict.sources))
-        {
+        let locked = LockedTransaction { set: self, held, transaction };
+        let marked = if held.holders() == self.all() { None } else { Some(Box::pin(locked.pre_op()).await?) };
+        if transaction.creates.is_some() && marked.is_some_and(|verdict| !self.has_quorum(verdict.sources)) {
             // A stale brick that still has the name would refuse, and the others would keep a creation that no
             // changelog records.
-            Box::pin(self.set.names().heal_locked_names(held.members, &transaction.targets)).await;
+            Box::pin(self.heal_locked_names(held.members, &transaction.targets)).await;
         }
         let bricks = marked.map_or(held.members, |verdict| verdict.replied);
         // A change that cannot reach a quorum would only make the bricks differ.
-        if !self.set.has_quorum(bricks.intersection(held.connected.still_connected())) {
+        if !self.has_quorum(bricks.intersection(held.connected.still_connected())) {
             return Err(Errno::NOTCONN);
         }
-        let mut replies = self.set.call_on(&held.connected, bricks, caller, &[], &request).await;
+        let mut replies = self.call_on(&held.connected, bricks, caller, &[], &request).await;
         let concluded = locked.finish(marked, &mut replies, &request(0)).await;
         if concluded.is_err() {
             // A new brick has no layout yet, and its EIO would hide the others' reason.
@@ -172,17 +169,17 @@ impl Transactor<'_> {
             if (concluded == Err(Errno::EXIST)
                 || concluded == Err(Errno::IO) && transaction.creates.is_some())
                 && !replies.is_overruled
-                && self.set.has_quorum(replies.succeeded().union(replies.unreachable().intersection(bricks)))
+                && self.has_quorum(replies.succeeded().union(replies.unreachable().intersection(bricks)))
             {
                 return Err(Errno::NOTCONN);
             }
-        } else if replies.succeeded() != self.set.all()
+        } else if replies.succeeded() != self.all()
             && let Request::Rename(rename) = request(0)
         {
             Box::pin(locked.drop_old_name(replies.succeeded(), rename.old_parent, &rename.old_name)).await?;
         }
         concluded?;
-        debug_assert!(self.set.has_quorum(replies.succeeded()), "no quorum has an acknowledged change");
+        debug_assert!(self.has_quorum(replies.succeeded()), "no quorum has an acknowledged change");
         Ok(Replies { connected: Some(held.connected.clone()), ..replies })
     }
 }
@@ -261,7 +258,7 @@ impl LockedTransaction<'_> {
     /// Sets the dirty mark. Fails with EIO if every locked brick is blamed, because a change on them would
     /// conflict with the good copy elsewhere.
     async fn pre_op(self) -> Result<ChangelogVerdict> {
-        self.set.arbitration().check(self.held.members).await?;
+        self.set.check_thin_arbiter(self.held.members).await?;
         let verdict = self.update_changelogs(self.held.members, 1, BrickSet::NONE).await;
         if !self.set.has_quorum(verdict.replied) || verdict.sources.is_empty() {
             self.update_changelogs(verdict.replied, -1, BrickSet::NONE).await;
@@ -330,7 +327,7 @@ impl LockedTransaction<'_> {
             let directories: BTreeSet<Gfid> =
                 self.transaction.targets.iter().map(|(gfid, _)| *gfid).collect();
             let lock = |gfid| Lock::whole(BLAME_DOMAIN, gfid);
-            guard = Some(self.set.locker().lock(directories.into_iter().map(lock).collect()).await?);
+            guard = Some(self.set.lock(directories.into_iter().map(lock).collect()).await?);
             verdict = self.update_changelogs(verdict.replied, 0, BrickSet::NONE).await;
         }
         let mut recorded = BrickSet::NONE;
@@ -339,10 +336,10 @@ impl LockedTransaction<'_> {
         {
             let record = Box::pin(self.record_missed(done, request, replies));
             let kinds = self.transaction.missed_kinds();
-            recorded = self.set.arbitration().blame(missed, kinds, record).await.unwrap_or_default();
+            recorded = self.set.blame_on_thin_arbiter(missed, kinds, record).await.unwrap_or_default();
             self.set.invalidate_readable(missed);
         }
-        guard.into_iter().for_each(|guard| self.set.locker().unlock(guard));
+        guard.into_iter().for_each(|guard| self.set.unlock(guard));
         ensure(self.set.has_quorum(recorded), Errno::NOTCONN)
     }
 

@@ -70,7 +70,7 @@ impl Replicate {
             self.fail_short_writes(&mut replies, None, caller, &payload, request).await;
             return if replies.succeeded().is_empty() { Err(replies.error()) } else { Ok(replies) };
         }
-        self.healer().refuse_split_brain(inode).await?;
+        self.refuse_split_brain(inode).await?;
         let eager_lock = inode.eager_lock::<EagerLock>(self.index);
         let claim = eager_lock.claim(changed_bytes(&request(0))).await;
         let transaction = eager_lock.join(self, inode, fds).await?;

@@ -49,7 +49,7 @@ impl ShardedFile<'_> {
     /// Whether an access that ends at `end` must wait for the base file's size. The size that was last seen may be from
     /// before a truncation, and then covers appends that another client still buffers.
     pub(super) fn needs_size_first(&self, end: u64) -> bool {
-        end > self.hint.block_size && self.volume.layering().may_be_delegated(self.inode)
+        end > self.hint.block_size && self.volume.may_be_delegated(self.inode)
     }
 }
 

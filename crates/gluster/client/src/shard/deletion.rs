@@ -177,18 +177,18 @@ impl Sharding {
     async fn write_marker(&self, directory: &Inode, name: &str, geometry: Geometry) -> Result<()> {
         let (root, name) = (&Caller::default(), name.as_bytes());
         let geometry = Geometry::new(geometry.block_size, geometry.size);
-        let Some((marker, _)) = optional(self.volume.resolver().lookup(root, directory, name).await)? else {
+        let Some((marker, _)) = optional(self.volume.lookup(root, directory, name).await)? else {
             // As an internal operation it may use the space that `storage.reserve` keeps free.
             let mut xdata = geometry.xdata();
             xdata.pairs.extend(internal_xdata().pairs);
-            return self.volume.creator().mknod(root, directory, name, 0, (FILE, 0), &xdata).await.map(drop);
+            return self.volume.mknod(root, directory, name, 0, (FILE, 0), &xdata).await.map(drop);
         };
-        let seen = self.volume.layering().inspect(&marker).await?;
+        let seen = self.volume.inspect_file(&marker).await?;
         let update = |xattrs: &RequestedXattrs| {
             let old = self.decode(xattrs).ok().flatten().map_or(0, |old| old.size);
             Ok(Geometry { size: geometry.size.max(old), ..geometry }.counters())
         };
-        self.volume.layering().update_counters((&marker, &seen), FILE_SIZE, update).await.map(drop)
+        self.volume.update_counters((&marker, &seen), FILE_SIZE, update).await.map(drop)
     }
 
     /// Acts on all markers and remembered removals. Returns whether none is left.
@@ -204,7 +204,7 @@ impl Sharding {
                 Ok(_) => is_done = false,
                 Err(_) => report_damaged_marker(&name.escape_ascii().to_string()),
             };
-            is_done &= self.volume.orphans().list_every_copy(directory.gfid, take).await.is_ok();
+            is_done &= self.volume.list_every_copy(directory.gfid, take).await.is_ok();
         }
         for file in files {
             self.check_unpaused()?;
@@ -224,7 +224,7 @@ impl Sharding {
 
     /// Acts on the marker of a file that has a name. The size lock precedes the marker's, as in a removal.
     async fn delete_beyond_size(self: &Arc<Self>, file: Gfid, directory: Option<&Inode>) -> Result<Outcome> {
-        let inode = self.volume.resolver().find_file(file).await?;
+        let inode = self.volume.find_file(file).await?;
         let Some(sharded) = self.intact_file(&inode).await? else {
             return self.delete_locked(file, directory, Some(Survivor::Damaged)).await;
         };
@@ -252,13 +252,13 @@ impl Sharding {
 
     /// What the bricks have of a file, once the handles that interrupted unlinks have left are gone.
     async fn presence_after_cleanup(&self, file: Gfid) -> Result<Presence> {
-        let (orphans, name) = (self.volume.orphans(), shard_name(file, 0));
-        let presence = orphans.presence(file).await?;
+        let name = shard_name(file, 0);
+        let presence = self.volume.presence(file).await?;
         if !matches!(presence, Presence::Absent | Presence::Unseen)
             && let Some(directory) = self.directory(SHARD_DIRECTORY, false).await?
-            && orphans.remove_orphaned_handles(file, directory.gfid, name.as_bytes()).await?
+            && self.volume.remove_orphaned_handles(file, directory.gfid, name.as_bytes()).await?
         {
-            return orphans.presence(file).await;
+            return self.volume.presence(file).await;
         }
         Ok(presence)
     }
@@ -275,7 +275,7 @@ impl Sharding {
         let mut geometry = removal.map(|removal| removal.geometry);
         if let Some(directory) = directory
             && let Some((marker, _)) =
-                optional(self.volume.resolver().lookup_strictly(root, directory, name.as_bytes()).await)?
+                optional(self.volume.lookup_strictly(root, directory, name.as_bytes()).await)?
         {
             let marked = match self.decode(&marker.requested_xattrs()) {
                 Ok(Some(marked)) => marked,
@@ -305,7 +305,7 @@ impl Sharding {
                 Some(Survivor::Damaged) => return Ok(Outcome::Postponed),
                 Some(Survivor::Locked(locked)) => {
                     let beyond = locked.base.geometry.shards().end..geometry.shards().end;
-                    self.volume.layering().check_lock(&locked.lock)?;
+                    self.volume.check_file_lock(&locked.lock)?;
                     let removed = self.remove_healed_shards(file, beyond, &locked.lock).await?;
 
                     // Self-heal may yet choose the smaller size that some replica records.
@@ -319,9 +319,9 @@ impl Sharding {
             presence if is_gone(presence) => {
                 // A power failure must not bring the file back without its shards.
                 let changed = parent.or(directory.map(|it| it.gfid)).unwrap_or(ROOT);
-                self.volume.directories().flush(changed).await?;
+                self.volume.flush_directory(changed).await?;
                 // The first search can have missed a file that migrated between two replies.
-                if !is_gone(self.volume.orphans().presence(file).await?) {
+                if !is_gone(self.volume.presence(file).await?) {
                     return Ok(Outcome::Postponed);
                 }
                 self.remove_shards(file, geometry.shards()).await?;
@@ -336,7 +336,7 @@ impl Sharding {
             return Ok(Outcome::Postponed);
         }
         if let Some(directory) = directory {
-            let removed = self.volume.remover().unlink(root, directory, name.as_bytes(), Expected::Anything);
+            let removed = self.volume.unlink(root, directory, name.as_bytes(), Expected::Anything);
             optional(removed.await)?;
         }
         self.deleter.lock().removals.remove(&file);

@@ -76,7 +76,7 @@ impl Sharding {
         }
         match FileState::of(inode).storage() {
             Storage::Unknown | Storage::Damaged => {
-                Ok(self.learn_nameless(inode, &Box::pin(self.volume.layering().inspect(inode)).await?))
+                Ok(self.learn_nameless(inode, &Box::pin(self.volume.inspect_file(inode)).await?))
             }
             known => Ok(known),
         }
@@ -119,7 +119,7 @@ impl<'a> ShardedFile<'a> {
 
     /// Reads the base file's attributes and xattrs. Under a lease this needs no call.
     pub(super) async fn base(&self) -> Result<Base> {
-        self.base_of(self.volume.layering().inspect(self.inode).await?)
+        self.base_of(self.volume.inspect_file(self.inode).await?)
     }
 
     pub(super) fn attributes_of(&self, base: &Base) -> Iatt {
@@ -144,20 +144,19 @@ impl<'a> ShardedFile<'a> {
         if changes.mtime.is_some() {
             self.state.note_stored(Delayed { blocks: 0, ..self.state.delayed() });
         }
-        self.with_size(self.volume.metadata().set_attributes(caller, self.inode, changes)).await
+        self.with_size(self.volume.set_attributes(caller, self.inode, changes)).await
     }
 
     pub(super) async fn lock(&self) -> Result<SizeLock<'a>> {
         let turn = self.state.updating.lock().await;
-        let (lock, inspection) =
-            self.volume.layering().lock(&self.sharding.options.domain, self.inode).await?;
+        let (lock, inspection) = self.volume.lock_file(&self.sharding.options.domain, self.inode).await?;
         match self.base_of(inspection) {
             Ok(base) => {
                 self.state.note_locked(base.geometry.size, self.volume.transport().now().0);
                 Ok(SizeLock { base, lock, _turn: turn })
             }
             Err(errno) => {
-                self.volume.layering().unlock(lock).await;
+                self.volume.unlock_file(lock).await;
                 Err(errno)
             }
         }
@@ -170,7 +169,7 @@ impl<'a> ShardedFile<'a> {
         let attributes = self.attributes_of(&locked.base);
         self.state.note_unlocking(attributes.size);
         self.release_if_contended().await;
-        self.volume.layering().unlock(locked.lock).await;
+        self.volume.unlock_file(locked.lock).await;
         self.start_timer();
         done.map(|()| attributes)
     }
@@ -193,7 +192,7 @@ impl<'a> ShardedFile<'a> {
             Ok(Geometry { blocks, ..new }.counters())
         };
         let [size, cuts, blocks, _] =
-            self.volume.layering().update_counters((self.inode, &base.inspection), FILE_SIZE, update).await?;
+            self.volume.update_counters((self.inode, &base.inspection), FILE_SIZE, update).await?;
         base.geometry = Geometry { blocks, cuts, ..Geometry::new(self.hint.block_size, size) };
         self.state.note_stored(Delayed { blocks: gained, mtime: None });
         self.state.set_storage(Storage::Sharded(base.geometry));
@@ -205,8 +204,8 @@ impl<'a> ShardedFile<'a> {
     async fn is_named(&self, base: &Base) -> bool {
         let has_name = match base.geometry.shards().is_empty() {
             _ if base.inspection.attributes.nlink == 0 => Ok(false),
-            true => self.volume.layering().keeps_name_after_renames(self.inode).await,
-            false => self.volume.layering().keeps_name(self.inode).await,
+            true => self.volume.keeps_name_after_renames(self.inode).await,
+            false => self.volume.keeps_name(self.inode).await,
         };
         has_name == Ok(true)
     }

@@ -32,7 +32,7 @@ impl Sharding {
             return Err(Errno::PERM);
         }
         self.start_deleter();
-        let (inode, mut attributes) = self.volume.resolver().lookup(caller, parent, name).await?;
+        let (inode, mut attributes) = self.volume.lookup(caller, parent, name).await?;
         let path = || format!("{}/{}", self.volume.describe_directory(parent.gfid), name.escape_ascii());
         if inode.kind == FILE
             && let Storage::Sharded(geometry) = self.learn(&inode, &inode.requested_xattrs(), path)
@@ -66,9 +66,8 @@ impl Sharding {
         let geometry = Geometry::new(self.options.block_size, 0);
         let xdata = &geometry.xdata();
         let create = || async move {
-            let creator = self.volume.creator();
             let (handle, attributes) =
-                creator.create_new(caller, parent, name, flags & !O_APPEND, mode, xdata).await?;
+                self.volume.create_new(caller, parent, name, flags & !O_APPEND, mode, xdata).await?;
             handle.withhold_flags(flags & O_APPEND);
             handle.inode.set_name(parent.gfid, name);
             FileState::of(&handle.inode).note_created(geometry);
@@ -81,7 +80,7 @@ impl Sharding {
                 attributes = match self.file((&inode, None)).await? {
                     Some(file) => file.truncate(caller, 0).await?,
                     None => {
-                        self.volume.writer().apply(caller, (&inode, None), DataChange::Truncate(0)).await?
+                        self.volume.apply_data_change(caller, (&inode, None), DataChange::Truncate(0)).await?
                     }
                 };
             }
@@ -100,7 +99,7 @@ impl Sharding {
         // Upstream gives special files the xattrs too.
         let geometry = Geometry::new(self.options.block_size, 0);
         let (inode, attributes) =
-            self.volume.creator().mknod(caller, parent, name, dev, mode, &geometry.xdata()).await?;
+            self.volume.mknod(caller, parent, name, dev, mode, &geometry.xdata()).await?;
         inode.set_name(parent.gfid, name);
         FileState::of(&inode).note_created(geometry);
         Ok((inode, attributes))
@@ -114,16 +113,15 @@ impl Sharding {
         flags: OpenFlags,
     ) -> Result<Arc<Handle>> {
         let Some(file) = self.file((&inode, None)).await? else {
-            return self.volume.descriptors().open(caller, inode, flags).await;
+            return self.volume.open(caller, inode, flags).await;
         };
         file.state.note_opened();
-        let handle =
-            self.volume.descriptors().open(caller, Arc::clone(&inode), flags & !(O_APPEND | O_TRUNC)).await?;
+        let handle = self.volume.open(caller, Arc::clone(&inode), flags & !(O_APPEND | O_TRUNC)).await?;
         handle.withhold_flags(flags & O_APPEND);
         if flags.intersects(O_TRUNC)
             && let Err(errno) = Box::pin(file.truncate(caller, 0)).await
         {
-            self.volume.descriptors().release(&handle).await;
+            self.volume.release(&handle).await;
             return Err(errno);
         }
         Ok(handle)
@@ -136,7 +134,7 @@ impl Sharding {
         locks: &[LockRange<'static>],
     ) -> Result<Arc<Handle>> {
         let withheld = self.file((&inode, None)).await?.map_or(OpenFlags::NONE, |_| flags & O_APPEND);
-        let handle = self.volume.takeover().reclaim(inode, flags & !withheld, locks).await?;
+        let handle = self.volume.reclaim_handle(inode, flags & !withheld, locks).await?;
         handle.withhold_flags(withheld);
         Ok(handle)
     }
@@ -161,7 +159,7 @@ impl Sharding {
         if let Err(errno) = self.mark_if_replaced(handle).await {
             tracing::debug!(?errno, "cannot check whether a closed file has been removed");
         }
-        self.volume.descriptors().release(handle).await;
+        self.volume.release(handle).await;
         if FileState::of(&handle.inode).has_marker() {
             self.wake_deleter();
         }
@@ -170,8 +168,7 @@ impl Sharding {
     pub async fn unlink(self: &Arc<Self>, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
         for _ in 0..ATTEMPTS_MAX {
             let (inode, _) = self.lookup(caller, parent, name).await?;
-            let unlink =
-                self.volume.remover().unlink(caller, parent, name, Expected::Exactly(Some(inode.gfid)));
+            let unlink = self.volume.unlink(caller, parent, name, Expected::Exactly(Some(inode.gfid)));
             match self.remove_name(&inode, parent, Box::pin(unlink)).await {
                 Err(Errno::AGAIN) => {}
                 done => return done,
@@ -191,7 +188,7 @@ impl Sharding {
             let target = optional(self.lookup(caller, new.0, new.1).await)?.map(|found| found.0);
             seen = target.as_ref().map(|target| target.gfid);
             let expected = Expected::Exactly(seen);
-            let rename = Box::pin(self.volume.renamer().rename(caller, old, new, expected));
+            let rename = Box::pin(self.volume.rename(caller, old, new, expected));
             let done = match &target {
                 Some(target) => self.remove_name(target, new.0, rename).await,
                 None => rename.await,
@@ -220,14 +217,14 @@ impl Sharding {
         let done = if geometry.shards().is_empty() && inode.handles().is_empty() {
             // Like upstream, create the directory before a removal needs it, when the volume may be full.
             let _ = Box::pin(self.directory(MARKER_DIRECTORY, true)).await;
-            match self.volume.layering().check_lock(&locked.lock) {
+            match self.volume.check_file_lock(&locked.lock) {
                 Ok(()) => removal.await,
                 Err(_) => return file.unlock(locked, Err(Errno::AGAIN)).await.map(drop),
             }
         } else {
             Box::pin(self.remove_with_marker(inode, geometry, parent.gfid, removal)).await
         };
-        if !self.volume.layering().has_excluded_others(&locked.lock, inode) {
+        if !self.volume.has_excluded_others(&locked.lock, inode) {
             self.mark_after_lost_lock(inode, Geometry::new(geometry.block_size, FILE_SIZE_MAX)).await;
         }
         file.unlock(locked, done).await.map(drop)

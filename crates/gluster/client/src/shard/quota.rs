@@ -21,7 +21,7 @@ impl ShardedFile<'_> {
         if let Some(known) = known.filter(|known| known.asked_s == now_s) {
             return known.is_enabled;
         }
-        let is_enabled = Box::pin(self.volume.quota().is_counted_on(self.inode.subvolume())).await;
+        let is_enabled = Box::pin(self.volume.is_counted_on(self.inode.subvolume())).await;
         *self.sharding.quota.lock() = Some(QuotaState { is_enabled, asked_s: now_s });
         is_enabled
     }

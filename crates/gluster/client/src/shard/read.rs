@@ -23,7 +23,7 @@ impl BlockOperation for Read {
     type Output = ReadBytes;
 
     async fn run(&self, volume: &Volume, caller: &Caller<'_>, target: DataTarget<'_>) -> Result<ReadBytes> {
-        volume.reader().read(caller, target, self.0.offset, self.0.length as u32).await
+        volume.read(caller, target, self.0.offset, self.0.length as u32).await
     }
 }
 
@@ -36,7 +36,7 @@ impl BlockOperation for Seek {
     type Output = u64;
 
     async fn run(&self, volume: &Volume, caller: &Caller<'_>, target: DataTarget<'_>) -> Result<u64> {
-        volume.reader().seek(caller, target, self.offset, self.finds_hole).await
+        volume.seek(caller, target, self.offset, self.finds_hole).await
     }
 }
 

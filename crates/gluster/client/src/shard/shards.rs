@@ -144,17 +144,16 @@ impl Sharding {
     ) -> Result<Option<Arc<Inode>>> {
         let root = &Caller::default();
         let make = async {
-            match self.volume.creator().mkdir(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
-                Err(Errno::EXIST) => self.volume.resolver().lookup(root, parent, wanted.name).await,
+            match self.volume.mkdir(root, parent, wanted.name, (0o755, 0), wanted.gfid).await {
+                Err(Errno::EXIST) => self.volume.lookup(root, parent, wanted.name).await,
                 other => other,
             }
         };
-        let found = match self.volume.resolver().lookup_strictly(root, parent, wanted.name).await {
+        let found = match self.volume.lookup_strictly(root, parent, wanted.name).await {
             Err(Errno::NOENT) if !creates => return Ok(None),
             Err(Errno::NOENT) => make.await,
             Err(Errno::NOTCONN)
-                if creates
-                    && self.volume.resolver().is_presumed_absent(root, parent.gfid, wanted.name).await =>
+                if creates && self.volume.is_presumed_absent(root, parent.gfid, wanted.name).await =>
             {
                 make.await
             }
@@ -173,7 +172,7 @@ impl Sharding {
         let (root, name) = (&Caller::default(), shard_name(file, index));
         for attempt in 0..ATTEMPTS_MAX {
             let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(None) };
-            match self.volume.resolver().lookup_strictly(root, &directory, name.as_bytes()).await {
+            match self.volume.lookup_strictly(root, &directory, name.as_bytes()).await {
                 Err(Errno::NOENT) => return Ok(None),
                 stale @ Err(Errno::STALE) => drop(self.check_directories(stale)),
                 // The name cannot be healed while a brick lacks the directory, which only its own lookup restores.
@@ -196,7 +195,7 @@ impl Sharding {
         let prefix = marker_name(file) + ".";
         let index = |name: &[u8]| str::from_utf8(name.strip_prefix(prefix.as_bytes())?).ok()?.parse().ok();
         let take = |name: &[u8]| found.extend(index(name).filter(|index: &u64| range.contains(index)));
-        Box::pin(self.volume.orphans().list_every_copy(directory.gfid, take)).await?;
+        Box::pin(self.volume.list_every_copy(directory.gfid, take)).await?;
         Ok(Vec::from_iter(found))
     }
 
@@ -209,8 +208,8 @@ impl Sharding {
             return Ok(());
         }
         match self.directory(SHARD_DIRECTORY, false).await? {
-            Some(directory) => self.volume.resolver().blame_disconnected_bricks(directory.gfid, b"").await,
-            None => self.volume.resolver().blame_disconnected_bricks(ROOT, SHARD_DIRECTORY.name).await,
+            Some(directory) => self.volume.blame_disconnected_bricks(directory.gfid, b"").await,
+            None => self.volume.blame_disconnected_bricks(ROOT, SHARD_DIRECTORY.name).await,
         }
     }
 
@@ -244,8 +243,7 @@ impl Sharding {
             // A brick that lost power before the flush has the shards again, and self-heal would spread them.
             for index in &total.gone {
                 let name = shard_name(file, *index);
-                Box::pin(self.volume.resolver().blame_disconnected_bricks(directory.gfid, name.as_bytes()))
-                    .await?;
+                Box::pin(self.volume.blame_disconnected_bricks(directory.gfid, name.as_bytes())).await?;
             }
             total.kept.clear();
             for batch in self.candidates(file, range.clone()).await?.rchunks(self.options.deletion_rate.get())
@@ -262,7 +260,7 @@ impl Sharding {
             if total.gone.is_empty() {
                 return Ok(total);
             }
-            self.volume.directories().flush(directory.gfid).await?;
+            self.volume.flush_directory(directory.gfid).await?;
             if self.volume.transport().epoch() == epoch {
                 return Ok(total);
             }
@@ -274,14 +272,15 @@ impl Sharding {
     /// a concurrent write may yet leave a copy stale. The flush keeps a power failure from restoring a changelog that
     /// self-heal has cleared. Returns the number of blocks that have been freed.
     async fn retire(&self, shard: &Arc<Inode>, size_lock: &FileLock<'_>) -> Result<u64> {
-        let (root, writer, target) = (&Caller::default(), self.volume.writer(), (shard, None));
+        let root = &Caller::default();
+        let target = (shard, None);
         let mut freed: u64 = 0;
         if self.volume.subvolumes()[shard.subvolume()].member_count() > 1 {
             let options = ChangeOptions { is_exact: true, lock: Some(size_lock) };
-            freed = writer.change_data(root, target, DataChange::Truncate(0), options).await?.pre.blocks;
+            freed = self.volume.change_data(root, target, DataChange::Truncate(0), options).await?.pre.blocks;
         }
-        writer.apply(root, target, DataChange::Sync { data_only: false }).await?;
-        self.volume.layering().finish_writes(shard).await;
+        self.volume.apply_data_change(root, target, DataChange::Sync { data_only: false }).await?;
+        self.volume.finish_writes(shard).await;
         Ok(freed)
     }
 
@@ -300,11 +299,11 @@ impl Sharding {
         };
 
         // The post-op would fail once the shard is gone.
-        self.volume.layering().finish_writes(&shard).await;
+        self.volume.finish_writes(&shard).await;
         if let Some(size_lock) = size_lock {
             let epoch = self.volume.transport().epoch();
             let kept = |blocks: u64| Ok(Removed { blocks, kept: vec![index], gone: Vec::new() });
-            if optional(Box::pin(self.volume.layering().is_healed(&shard)).await)? == Some(false) {
+            if optional(Box::pin(self.volume.is_healed(&shard)).await)? == Some(false) {
                 return kept(0);
             }
             if let Some(freed) = optional(Box::pin(self.retire(&shard, size_lock)).await)?
@@ -313,10 +312,10 @@ impl Sharding {
                 return kept(freed);
             }
             // Without the lock, the shard may hold what another client has written since.
-            self.volume.layering().check_lock(size_lock)?;
+            self.volume.check_file_lock(size_lock)?;
         }
         let (root, name) = (&Caller::default(), shard_name(file, index));
-        match self.volume.remover().unlink(root, &directory, name.as_bytes(), Expected::Anything).await {
+        match self.volume.unlink(root, &directory, name.as_bytes(), Expected::Anything).await {
             Ok(()) => Ok(Removed { blocks: attributes.blocks, gone: vec![index], kept: Vec::new() }),
             Err(Errno::NOENT) => Ok(Removed::default()),
             Err(errno) => Err(errno),
@@ -361,7 +360,7 @@ impl ShardedFile<'_> {
             return Ok(Some((self.inode.gfid, done)));
         }
         if let Some(handle) = self.handle {
-            self.volume.descriptors().check_locks(handle).await?;
+            self.volume.check_locks(handle).await?;
         }
         for _ in 0..ATTEMPTS_MAX {
             let shard = match self.cached_shard(index) {
@@ -425,7 +424,7 @@ impl ShardedFile<'_> {
         }
         let directory = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
         let (root, name) = (&Caller::default(), shard_name(self.inode.gfid, index));
-        Ok(self.volume.resolver().is_presumed_absent(root, directory.gfid, name.as_bytes()).await)
+        Ok(self.volume.is_presumed_absent(root, directory.gfid, name.as_bytes()).await)
     }
 
     /// Looks up a shard by name. Fails with EIO if it cannot be a block of this file.
@@ -456,9 +455,9 @@ impl ShardedFile<'_> {
         let directory = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
         let name = shard_name(self.inode.gfid, index);
         // Without the lock a truncation could pass, and leave the shard beyond the end of the file.
-        self.volume.layering().check_lock(lock)?;
+        self.volume.check_file_lock(lock)?;
         let (root, xdata) = (&Caller::default(), &Dict::default());
-        let made = self.volume.creator().mknod(root, &directory, name.as_bytes(), 0, (mode, 0), xdata).await;
+        let made = self.volume.mknod(root, &directory, name.as_bytes(), 0, (mode, 0), xdata).await;
         match self.sharding.check_directories(made) {
             Err(Errno::EXIST | Errno::NOENT | Errno::STALE) => Ok(None),
             made => Ok(Some(made?.0)),

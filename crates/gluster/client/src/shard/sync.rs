@@ -47,7 +47,7 @@ impl ShardedFile<'_> {
         let cached = |index: u64| self.sharding.cache.lock().peek(self.inode.gfid, index);
         let shards: Vec<Arc<Inode>> = self.state.take_written().into_iter().filter_map(cached).collect();
         for batch in shards.chunks(PARALLEL_MAX) {
-            join_all(batch.iter().map(|shard| self.volume.layering().finish_writes(shard))).await;
+            join_all(batch.iter().map(|shard| self.volume.finish_writes(shard))).await;
         }
     }
 
@@ -55,7 +55,7 @@ impl ShardedFile<'_> {
     /// the size lock would otherwise wait for them to time out, since no further write here shows it waiting.
     pub(super) async fn release_if_contended(&self) {
         if self.state.is_contended(self.volume.transport().now().0) {
-            Box::pin(join(self.release_shards(), self.volume.layering().finish_writes(self.inode))).await;
+            Box::pin(join(self.release_shards(), self.volume.finish_writes(self.inode))).await;
         }
     }
 
@@ -81,7 +81,7 @@ impl ShardedFile<'_> {
             let is_newer = |time| replaces_mtime(time, (it.mtime, it.mtime_nsec), (it.ctime, it.ctime_nsec));
             if delayed.mtime.is_some_and(is_newer) && it.nlink > 0 {
                 let changes = SetAttributes { mtime: delayed.mtime, ..SetAttributes::default() };
-                self.volume.metadata().set_attributes(&Caller::default(), self.inode, &changes).await?;
+                self.volume.set_attributes(&Caller::default(), self.inode, &changes).await?;
             }
             self.state.note_stored(Delayed { blocks: 0, ..delayed });
             Ok::<(), Errno>(())
@@ -108,14 +108,13 @@ impl ShardedFile<'_> {
     /// Most writes to a disk image leave the base file alone. Another client's change counts too, because this client's
     /// writes may depend on the size that it has stored.
     async fn sync_base_if_changed(&self, caller: &Caller<'_>) -> Result<()> {
-        let layering = self.volume.layering();
         let mut watch =
-            self.state.take_base_flush().filter(|watch| layering.is_unchanged(self.inode, *watch));
+            self.state.take_base_flush().filter(|watch| self.volume.is_unchanged(self.inode, *watch));
         if watch.is_none() {
-            watch = layering.watch(self.inode);
+            watch = self.volume.watch_file(self.inode);
             self.sync_base(caller).await?;
         } else if let Some(handle) = self.handle {
-            self.volume.descriptors().check_locks(handle).await?;
+            self.volume.check_locks(handle).await?;
         }
         self.state.note_base_flushed(watch);
         Ok(())
@@ -155,7 +154,7 @@ impl ShardedFile<'_> {
         if (unsynced.has_removals || !unsynced.is_tracked)
             && let Some(directory) = self.sharding.directory(SHARD_DIRECTORY, false).await?
         {
-            self.volume.directories().flush(directory.gfid).await?;
+            self.volume.flush_directory(directory.gfid).await?;
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ impl BlockOperation for Measure {
     type Output = u64;
 
     async fn run(&self, volume: &Volume, _: &Caller<'_>, target: DataTarget<'_>) -> Result<u64> {
-        Ok(volume.layering().inspect(target.0).await?.longest)
+        Ok(volume.inspect_file(target.0).await?.longest)
     }
 }
 
@@ -36,7 +36,7 @@ impl ShardedFile<'_> {
             let done = self.resize(caller, &mut locked, size).await;
             if size < old.size
                 && !old.shards().is_empty()
-                && !self.volume.layering().has_excluded_others(&locked.lock, self.inode)
+                && !self.volume.has_excluded_others(&locked.lock, self.inode)
             {
                 // Another client may have compared the marker with the old size, and removed it.
                 Box::pin(self.sharding.mark_after_lost_lock(self.inode, old)).await;
@@ -70,7 +70,7 @@ impl ShardedFile<'_> {
         if size == seen && size >= self.hint.block_size {
             // Under a lease no other call would reach the base file's bricks, which may just have lost this size.
             let touch = SetAttributes { mtime: Some(self.now()), ..SetAttributes::default() };
-            Box::pin(self.volume.metadata().set_attributes(&Caller::default(), self.inode, &touch)).await?;
+            Box::pin(self.volume.set_attributes(&Caller::default(), self.inode, &touch)).await?;
         }
         self.discard_beyond(caller, locked, size).await?;
         self.store_size(&mut locked.base, |old| if has_stayed() && old <= seen { size } else { old }).await?;
@@ -93,7 +93,7 @@ impl ShardedFile<'_> {
         if index == 0 || length > 0 {
             self.change_block(caller, index, BlockChange::cutting(length, &locked.lock)).await?;
         }
-        self.volume.layering().check_lock(&locked.lock)
+        self.volume.check_file_lock(&locked.lock)
     }
 
     /// Removes the shards with indices in `range`. One that needs healing is only emptied, and a marker leads the
@@ -142,7 +142,7 @@ impl ShardedFile<'_> {
                 }
                 self.change_block(caller, index, BlockChange::cutting(length, &locked.lock)).await?;
             }
-            return self.volume.layering().check_lock(&locked.lock);
+            return self.volume.check_file_lock(&locked.lock);
         }
     }
 }

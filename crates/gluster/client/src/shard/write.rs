@@ -53,10 +53,10 @@ impl BlockOperation for BlockChange<'_> {
     async fn run(&self, volume: &Volume, caller: &Caller<'_>, target: DataTarget<'_>) -> Result<PrePost> {
         let options = ChangeOptions { is_exact: true, lock: self.lock };
         if !matches!(self.change, DataChange::Allocate { .. }) {
-            return volume.writer().change_data(caller, target, self.change, options).await;
+            return volume.change_data(caller, target, self.change, options).await;
         }
-        let blocks = Box::pin(volume.layering().inspect(target.0)).await?.attributes.blocks;
-        let mut done = Box::pin(volume.writer().change_data(caller, target, self.change, options)).await?;
+        let blocks = Box::pin(volume.inspect_file(target.0)).await?.attributes.blocks;
+        let mut done = Box::pin(volume.change_data(caller, target, self.change, options)).await?;
         // GlusterFS 11's bricks return no pre-op attributes for these operations.
         if done.pre.gfid != done.post.gfid {
             done.pre.blocks = blocks;
@@ -156,7 +156,7 @@ impl ShardedFile<'_> {
         for piece in pieces(range.clone(), block_size) {
             self.grow(locked, piece.index * block_size).await?;
             self.store_due_block_count(locked).await?;
-            self.volume.layering().check_lock(&locked.lock)?;
+            self.volume.check_file_lock(&locked.lock)?;
             self.change_block(caller, piece.index, BlockChange::creating(contents.of(piece), &locked.lock))
                 .await?;
         }
@@ -176,7 +176,7 @@ impl ShardedFile<'_> {
             // Upstream creates the directory at the first write. A write that needs it reports any error.
             let _ = Box::pin(self.sharding.directory(SHARD_DIRECTORY, true)).await;
         }
-        self.volume.layering().check_lock(&locked.lock)?;
+        self.volume.check_file_lock(&locked.lock)?;
         let size = locked.base.geometry.size;
         if range.start > size || range.end > size && matches!(contents, Contents::Space(_)) {
             Box::pin(self.cut_leftovers(caller, locked)).await?;
@@ -184,7 +184,7 @@ impl ShardedFile<'_> {
         let cuts = locked.base.geometry.cuts;
         self.fill_under_lock(caller, locked, range, contents).await?;
         self.grow(locked, range.end).await?;
-        self.volume.layering().check_lock(&locked.lock)?;
+        self.volume.check_file_lock(&locked.lock)?;
         Ok(locked.base.geometry.cuts == cuts)
     }
 
@@ -198,8 +198,7 @@ impl ShardedFile<'_> {
     ) -> Result<Iatt> {
         loop {
             let is_intact = self.extend(caller, &mut locked, range, contents).await;
-            if range.end > self.hint.block_size
-                && !self.volume.layering().has_excluded_others(&locked.lock, self.inode)
+            if range.end > self.hint.block_size && !self.volume.has_excluded_others(&locked.lock, self.inode)
             {
                 let geometry = Geometry::new(self.hint.block_size, range.end);
                 self.sharding.mark_after_lost_lock(self.inode, geometry).await;

@@ -28,49 +28,49 @@ impl Subvolume {
 impl SubvolumeHealer<'_> {
     /// The connected bricks, each with its server.
     pub async fn servers(self) -> Vec<(usize, Option<Uuid>)> {
-        with_set!(self.0, |set| set.crawler().servers().await)
+        with_set!(self.0, |set| set.servers().await)
     }
 
     /// Also returns the link files whose data is torn, which only DHT can discard.
     pub async fn crawl(self, brick: usize, is_full: bool) -> Result<(CrawlStats, Vec<Gfid>)> {
-        let stats = with_set!(self.0, |set| set.crawler().crawl(brick, is_full).await)?;
-        let torn = self.0.disperse_set().map(|set| set.crawler().take_torn_link_files());
+        let stats = with_set!(self.0, |set| set.crawl(brick, is_full).await)?;
+        let torn = self.0.disperse_set().map(|set| set.take_torn_link_files());
         Ok((stats, torn.unwrap_or_default()))
     }
 
     pub fn crawl_progress(self) -> CrawlStats {
-        with_set!(self.0, |set| set.crawler().crawl_progress())
+        with_set!(self.0, |set| set.crawl_progress())
     }
 
     pub fn can_heal(self) -> bool {
-        with_set!(self.0, |set| set.healer().can_heal())
+        with_set!(self.0, |set| set.can_heal())
     }
 
     pub fn heal_timeout(self) -> Duration {
-        with_set!(self.0, |set| set.crawler().heal_timeout())
+        with_set!(self.0, |set| set.heal_timeout())
     }
 
     pub async fn heal_info(self, brick: usize, report: impl FnMut(HealEntry)) -> Result<()> {
-        with_set!(self.0, |set| set.crawler().heal_info(brick, report).await)
+        with_set!(self.0, |set| set.heal_info(brick, report).await)
     }
 
     pub async fn mark_empty(self, brick: usize) -> Result<()> {
-        with_set!(self.0, |set| set.healer().mark_empty(brick).await)
+        with_set!(self.0, |set| set.mark_empty(brick).await)
     }
 
     /// Lets lookups start heals of dispersed inodes. Replica sets follow their options alone.
     pub fn enable_background_heals(self) {
-        self.0.disperse_set().inspect(|set| set.healer().enable_background_heals());
+        self.0.disperse_set().inspect(|set| set.enable_background_heals());
     }
 
     /// Says which bricks are good afterwards. Fails with ENODATA for a replica set.
     pub async fn heal_fragments(self, gfid: Gfid) -> Result<String> {
-        self.0.disperse_set().ok_or(Errno::NODATA)?.healer().heal_on_request(gfid).await
+        self.0.disperse_set().ok_or(Errno::NODATA)?.heal_on_request(gfid).await
     }
 
     /// Fails with ENOTCONN unless there are members to heal from each other.
     pub async fn heal_members(self, gfid: Gfid) -> Result<()> {
-        self.0.replicas().ok_or(Errno::NOTCONN)?.healer().heal_now(gfid).await
+        self.0.replicas().ok_or(Errno::NOTCONN)?.heal_now(gfid).await
     }
 
     /// Whether every brick is connected and has a good copy of the file.
@@ -91,13 +91,13 @@ impl SubvolumeHealer<'_> {
     /// The names that the bricks record for an inode, if the members' replies may lack some.
     pub async fn hidden_names(self, gfid: Gfid) -> Vec<Dentry> {
         let Some(set) = self.0.disperse_set() else { return Vec::new() };
-        set.names().recorded_names(gfid).await.into_iter().collect()
+        set.recorded_names(gfid).await.into_iter().collect()
     }
 
     /// Finds a name of an inode on one member.
     pub async fn locate(self, member: usize, gfid: Gfid) -> Option<Dentry> {
         match self.0 {
-            Subvolume::Replicated(set) => set.names().locate(member, gfid).await,
+            Subvolume::Replicated(set) => set.locate(member, gfid).await,
             Subvolume::Dispersed(it) => HealerClient(it).locate(gfid, |_| false).await,
         }
     }
@@ -105,7 +105,7 @@ impl SubvolumeHealer<'_> {
     /// Removes a directory from the members that have it empty and without a gfid.
     pub async fn remove_half_made_directory(self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) {
         if let Some(set) = self.0.replicas() {
-            set.lookups().remove_half_made_directory(caller, parent, name).await;
+            set.remove_half_made_directory(caller, parent, name).await;
         } else if matches!(self.0.lookup(caller, Loc::Name(parent, name)).await, Err(Errno::NODATA)) {
             let removal = |_| Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() });
             self.0.call(WHOLE, caller, &[], removal).await;
@@ -115,7 +115,7 @@ impl SubvolumeHealer<'_> {
     /// The attributes of an inode that cannot be read, if the cause is a split-brain.
     pub async fn split_brain_attributes(self, gfid: Gfid) -> Result<Iatt> {
         match self.0 {
-            Subvolume::Replicated(set) => set.split_brain().attributes(gfid).await,
+            Subvolume::Replicated(set) => set.split_brain_attributes(gfid).await,
             Subvolume::Dispersed(it) => {
                 it.lookup(&Caller::default(), Loc::Inode(gfid)).await.and(Err(Errno::IO))
             }
@@ -124,19 +124,19 @@ impl SubvolumeHealer<'_> {
 
     pub async fn prepare_metadata_change(self, inode: &Inode) -> Result<()> {
         let Some(set) = self.0.replicas() else { return Ok(()) };
-        set.healer().prepare_metadata_change(inode).await
+        set.prepare_metadata_change(inode).await
     }
 
     pub async fn prepare_removal(self, file: &Inode, is_replaced: bool) -> Result<()> {
         let Some(set) = self.0.replicas() else { return Ok(()) };
-        set.names().prepare_removal(file, is_replaced).await
+        set.prepare_removal(file, is_replaced).await
     }
 
     /// Records that the disconnected bricks have missed a `change` of a directory, which itself changes nothing.
     pub async fn blame_absent_bricks(self, caller: &Caller<'_>, change: Transaction<'_>) -> Result<()> {
         let (directory, _) = change.targets[0];
         if let Some(set) = self.0.disperse_set() {
-            return set.names().outdate_absent_bricks(directory).await;
+            return set.outdate_absent_bricks(directory).await;
         }
         let nothing = |_| Request::Stat(Stat { gfid: directory, ..Stat::default() });
         self.0.transact(caller, change, nothing).await.map(drop)
@@ -146,6 +146,6 @@ impl SubvolumeHealer<'_> {
     /// outvotes such an entry instead.
     pub async fn heal_unmarked_names(self, directory: Gfid) -> Result<()> {
         let Some(set) = self.0.replicas() else { return Ok(()) };
-        set.names().heal_unmarked_names(directory).await
+        set.heal_unmarked_names(directory).await
     }
 }

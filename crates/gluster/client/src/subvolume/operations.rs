@@ -54,14 +54,14 @@ impl Subvolume {
 
     pub async fn lookup(&self, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult> {
         match self {
-            Self::Replicated(set) => set.lookups().lookup(caller, place).await,
+            Self::Replicated(set) => set.lookup(caller, place).await,
             Self::Dispersed(it) => it.lookup(caller, place).await,
         }
     }
 
     pub async fn lookup_open(&self, gfid: Gfid, fds: &Fds) -> Result<LookupResult> {
         match self {
-            Self::Replicated(set) => set.lookups().lookup_open(gfid, fds).await,
+            Self::Replicated(set) => set.lookup_open(gfid, fds).await,
             Self::Dispersed(it) => it.lookup_open(gfid, fds).await,
         }
     }
@@ -87,7 +87,7 @@ impl Subvolume {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<(usize, RawReply)> {
         match self {
-            Self::Replicated(set) => set.reader().read_from(inode, caller, counter, request).await,
+            Self::Replicated(set) => set.read_from(inode, caller, counter, request).await,
             Self::Dispersed(it) => Ok((0, it.call_until_steady(caller, &[], || Ok(request(0))).await?)),
         }
     }
@@ -132,7 +132,7 @@ impl Subvolume {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies> {
         match self {
-            Self::Replicated(set) => set.transactor().transact(caller, transaction, request).await,
+            Self::Replicated(set) => set.transact(caller, transaction, request).await,
             Self::Dispersed(it) => it.transact(it.snapshot(), caller, request(0)).await,
         }
     }
@@ -146,9 +146,7 @@ impl Subvolume {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies> {
         match self {
-            Self::Replicated(set) => {
-                set.transactor().transact_if(caller, transaction, is_allowed, request).await
-            }
+            Self::Replicated(set) => set.transact_if(caller, transaction, is_allowed, request).await,
             Self::Dispersed(it) => {
                 let connected = it.lock(None, Vec::new()).await?.connected;
                 ensure(is_allowed(), Errno::NOTCONN)?;
@@ -165,30 +163,28 @@ impl Subvolume {
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<Replies> {
         match self {
-            Self::Replicated(set) => {
-                set.transactor().transact_locked(held, caller, transaction, request).await
-            }
+            Self::Replicated(set) => set.transact_locked(held, caller, transaction, request).await,
             Self::Dispersed(it) => it.transact(held.connected.clone(), caller, request(0)).await,
         }
     }
 
     pub fn lock_as_internal_client(&self, pid: i32) {
         match self {
-            Self::Replicated(set) => set.locker().lock_as_internal_client(pid),
+            Self::Replicated(set) => set.lock_as_internal_client(pid),
             Self::Dispersed(it) => it.lock_as_internal_client(pid),
         }
     }
 
     pub async fn lock<'a>(&self, locks: Vec<Lock<'a>>) -> Result<HeldLocks<'a>> {
         match self {
-            Self::Replicated(set) => set.locker().lock(locks).await,
+            Self::Replicated(set) => set.lock(locks).await,
             Self::Dispersed(it) => it.lock(None, locks).await,
         }
     }
 
     pub async fn lock_without_delaying_unlink<'a>(&self, lock: Lock<'a>) -> Result<HeldLocks<'a>> {
         match self {
-            Self::Replicated(set) => set.locker().lock_without_delaying_unlink(lock).await,
+            Self::Replicated(set) => set.lock_without_delaying_unlink(lock).await,
             Self::Dispersed(it) => it.lock(Some(HEALER_PID), vec![lock]).await,
         }
     }
@@ -200,7 +196,7 @@ impl Subvolume {
 
     pub fn unlock(&self, held: HeldLocks<'_>) {
         match self {
-            Self::Replicated(set) => set.locker().unlock(held),
+            Self::Replicated(set) => set.unlock(held),
             Self::Dispersed(it) => it.unlock(held),
         }
     }
@@ -249,7 +245,7 @@ impl Subvolume {
     pub fn yield_lock(&self, gfid: &Gfid, inode: Option<&Arc<Inode>>, domain: &[u8]) {
         match self {
             Self::Replicated(set) => {
-                set.arbitration().yield_verdict(domain);
+                set.yield_verdict(domain);
                 inode.inspect(|inode| set.yield_eager_lock(inode, domain));
             }
             Self::Dispersed(it) => it.set.yield_lock(gfid, domain),
@@ -259,7 +255,7 @@ impl Subvolume {
     /// Reopens files on reconnected bricks that are not members of their own.
     pub async fn reopen_hidden(&self) {
         if let Some(set) = self.disperse_set() {
-            set.descriptors().reopen().await;
+            set.reopen_files().await;
         }
     }
 
@@ -272,7 +268,7 @@ impl Subvolume {
     pub async fn adopt(&self, previous: &Self, old: &Handle) -> (Vec<i64>, ConnectionSnapshot) {
         let (fds, known, mut connected) = (old.fds(), old.connected(), self.snapshot_connections());
         if let Some((set, previous)) = self.disperse_set().zip(previous.disperse_set()) {
-            if !set.descriptors().adopt(previous, old.inode.gfid, fds[0]).await {
+            if !set.adopt_file(previous, old.inode.gfid, fds[0]).await {
                 // The next use opens the file again.
                 (connected.epoch, connected.connections) = (0, vec![None]);
             }

@@ -6,9 +6,10 @@ use gluster_format::fop::{Attributes, FSetAttr, FStat, PrePost, Request, SetAttr
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::rpc::Caller;
 
+use super::Volume;
 use super::layouts::ownership;
 use super::migration::PHASE_ONE_BITS;
-use super::{CTIME, Metadata, as_directory, merge};
+use super::{CTIME, as_directory, merge};
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{Inode, is_link};
@@ -66,22 +67,22 @@ impl SetAttributes {
     }
 }
 
-impl Metadata<'_> {
+impl Volume {
     /// Runs `act` on every subvolume for a directory, or on the cached subvolume for a file. Returns the
     /// resulting attributes.
-    async fn on_all_copies(self, inode: &Inode, act: impl AsyncFn(usize) -> Result<Iatt>) -> Result<Iatt> {
+    async fn on_all_copies(&self, inode: &Inode, act: impl AsyncFn(usize) -> Result<Iatt>) -> Result<Iatt> {
         if inode.is_directory() {
             let results = join_all((0..self.subvolumes.len()).map(|at| act(at))).await;
             let mut owners = results.iter().flatten().map(ownership);
             if inode.gfid == ROOT && owners.next().is_some_and(|first| owners.any(|other| other != first)) {
                 // A lookup heals the copies, and the kernel never looks the root up. The next call tries again.
-                let _ = Box::pin(self.volume.resolver().resolve(ROOT)).await;
+                let _ = Box::pin(self.resolve(ROOT)).await;
             }
             return Self::merge_directory_attributes(inode, results);
         }
         let act = async |at| act(at).await.map(|found| (found.clone(), Some(found)));
-        let follow = async || self.volume.migrations().follow(inode, &act).await;
-        self.volume.descriptors().reach_if_unlinked(inode, follow).await
+        let follow = async || self.at_current_location(inode, &act).await;
+        self.reach_if_unlinked(inode, follow).await
     }
 
     /// Owner and mode come from the MDS.
@@ -99,7 +100,7 @@ impl Metadata<'_> {
     }
 
     /// Fails with ENOENT or ESTALE if the inode has been removed, and with EIO without a good copy.
-    pub async fn attributes(self, caller: &Caller<'_>, inode: &Inode) -> Result<Iatt> {
+    pub(crate) async fn attributes(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Iatt> {
         let ask = async |at: usize| {
             let open = &inode.unlinked_fds();
             let counter =
@@ -112,8 +113,7 @@ impl Metadata<'_> {
             let subvolume = &self.subvolumes[at];
             let (member, answer) = match subvolume.read_from(inode, caller, counter, request).await {
                 Err(Errno::IO)
-                    if gfid == ROOT
-                        && subvolume.replicas().is_some_and(|set| set.arbitration().is_needed()) =>
+                    if gfid == ROOT && subvolume.replicas().is_some_and(|set| set.needs_thin_arbiter()) =>
                 {
                     // The kernel needs the root's attributes to reach `.meta`, and to unmount.
                     let up = subvolume.up();
@@ -124,9 +124,9 @@ impl Metadata<'_> {
                 answer => answer?,
             };
             let found = answer.body::<Attributes>()?.attributes;
-            if is_link(&found) && self.volume.can_migrate(inode) {
+            if is_link(&found) && self.can_migrate(inode) {
                 // A migration publishes its destination on one replica after the other, and lookups decide when it counts.
-                let copy = Box::pin(self.volume.inode_on(at, gfid).lookup()).await?;
+                let copy = Box::pin(self.inode_on(at, gfid).lookup()).await?;
                 return Ok(copy.attributes);
             }
             if inode.readable(at).is_none_or(|readable| readable.metadata.contains(member)) {
@@ -142,13 +142,13 @@ impl Metadata<'_> {
 
     /// Changes an inode's mode, owner or times, and returns the new attributes. If the caller has a time, that
     /// becomes the ctime, and an atime and mtime that both equal it need only the right to write.
-    pub async fn set_attributes(
-        self,
+    pub(crate) async fn set_attributes(
+        &self,
         caller: &Caller<'_>,
         inode: &Inode,
         changes: &SetAttributes,
     ) -> Result<Iatt> {
-        let volume = self.volume;
+        let volume = self;
         let has_owner = changes.mode.or(changes.uid).or(changes.gid).is_some();
         let now = caller.time.map(|time| (time.s as i64, time.nsec));
         let is_touch = now.is_some() && [changes.atime, changes.mtime] == [now; 2];
@@ -177,7 +177,7 @@ impl Metadata<'_> {
             }
             // A chmod would make a migrated source look like the real file. Like a chown, it would also end the
             // mirroring of writes to a destination that some replicas have published.
-            let held = Box::pin(volume.migrations().lock_outside_switch(inode, at)).await?;
+            let held = Box::pin(volume.lock_outside_switch(inode, at)).await?;
             let done = subvolume.transact_locked(&held, caller, &change, request).await;
             subvolume.unlock(held);
             body(done?)
@@ -185,14 +185,12 @@ impl Metadata<'_> {
         let set_all = async |at: usize| {
             self.subvolumes[at].healer().prepare_metadata_change(inode).await?;
             let done = set(at, attributes).await?;
-            if !inode.is_directory() && volume.migrations().is_migrated_away(inode, at, &done.pre).await {
+            if !inode.is_directory() && volume.is_migrated_away(inode, at, &done.pre).await {
                 // Restore the mode, or the migrated source would look like the real file.
                 volume.inode_on(at, inode.gfid).chmod(done.pre.mode).await?;
                 return Ok(done.pre);
             }
-            if changes.mode.is_some()
-                && volume.migrations().is_migrated_by_upstream(inode, at, &done.pre).await?
-            {
+            if changes.mode.is_some() && volume.is_migrated_by_upstream(inode, at, &done.pre).await? {
                 // Keep the phase-1 bits, so that writers still see that the file is being migrated.
                 let marked = Iatt { mode: attributes.mode | PHASE_ONE_BITS, ..attributes.clone() };
                 return Ok(set(at, &marked).await?.post);
@@ -226,11 +224,11 @@ impl Metadata<'_> {
         self.on_all_copies(inode, set_all).await
     }
 
-    pub async fn store_times(self, inode: &Inode, found: &Iatt) -> Result<()> {
+    pub(crate) async fn store_times(&self, inode: &Inode, found: &Iatt) -> Result<()> {
         let Iatt { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec, .. } = *found;
         let times = Times { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec };
         for at in (0..self.subvolumes.len()).filter(|at| inode.is_directory() || *at == inode.subvolume()) {
-            let copy = self.volume.inode_on(at, inode.gfid);
+            let copy = self.inode_on(at, inode.gfid);
             // While a copy is stale or absent, this would only add to what must be healed.
             let readable = copy.lookup().await?.readable;
             if readable.metadata == copy.members() && !readable.data.is_empty() {

@@ -10,54 +10,58 @@ use gluster_format::fop::{Request, SetXattr};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
+use super::Volume;
 use super::entry_ops::is_directory;
 use super::lookup::is_complete;
-use super::{DEPTH_MAX, Directories, as_directory, merge};
+use super::{DEPTH_MAX, as_directory, merge};
 use crate::disperse::LOST_AND_FOUND;
 use crate::keys::internal_xdata;
 use crate::layout::{LAYOUT, Layout, UNCOMMITTED};
 use crate::replicate::{Loc, Lock, LookupResult};
 use crate::{Errno, Inode, Result};
 
-impl Directories<'_> {
+impl Volume {
     /// Looks up a directory on all subvolumes, and heals missing copies and layout holes. Fails with EAGAIN
     /// if a subvolume has another inode under the name.
-    pub(super) async fn lookup(
-        self,
+    pub(super) async fn lookup_directory(
+        &self,
         caller: &Caller<'_>,
         place: Loc<'_>,
         gfid: Gfid,
     ) -> Result<(Arc<Inode>, Iatt)> {
-        let read_s = self.volume.transport.now().0;
-        let found = self.volume.renamer().lookup_after_renames(caller, place).await?;
-        self.complete(caller, place, gfid, (found, read_s)).await
+        let read_s = self.transport.now().0;
+        let found = self.lookup_after_renames(caller, place).await?;
+        self.complete_directory_lookup(caller, place, gfid, (found, read_s)).await
     }
 
-    /// Like [`Self::lookup`], by gfid.
-    pub(super) async fn lookup_gfid(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Arc<Inode>, Iatt)> {
-        self.lookup(caller, Loc::Inode(gfid), gfid).await
+    /// Like [`Self::lookup_directory`], by gfid.
+    pub(super) async fn lookup_directory_gfid(
+        &self,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+    ) -> Result<(Arc<Inode>, Iatt)> {
+        self.lookup_directory(caller, Loc::Inode(gfid), gfid).await
     }
 
-    pub(crate) fn belongs_to_self_heal(self, gfid: Gfid) -> bool {
-        gfid == LOST_AND_FOUND
-            || self.volume.replica_sets().any(|set| set.healer().is_anonymous_directory(gfid))
+    pub(crate) fn belongs_to_self_heal(&self, gfid: Gfid) -> bool {
+        gfid == LOST_AND_FOUND || self.replica_sets().any(|set| set.is_anonymous_directory(gfid))
     }
 
-    pub(crate) async fn is_anywhere(self, gfid: Gfid) -> bool {
-        let found = self.volume.lookup_on_all(&Caller::default(), Loc::Inode(gfid)).await;
+    pub(crate) async fn is_anywhere(&self, gfid: Gfid) -> bool {
+        let found = self.lookup_on_all(&Caller::default(), Loc::Inode(gfid)).await;
         found.iter().flatten().any(|it| is_directory(&it.attributes))
     }
 
-    /// Continues [`Self::lookup`] with the results of all subvolumes, which were requested at `read_s`.
-    pub(super) async fn complete(
-        self,
+    /// Continues [`Self::lookup_directory`] with the results of all subvolumes, which were requested at `read_s`.
+    pub(super) async fn complete_directory_lookup(
+        &self,
         caller: &Caller<'_>,
         place: Loc<'_>,
         gfid: Gfid,
         (found, read_s): (Vec<Result<LookupResult>>, u64),
     ) -> Result<(Arc<Inode>, Iatt)> {
         if gfid == gluster_format::ROOT {
-            self.volume.commit_hash.update_from_root(&found);
+            self.commit_hash.update_from_root(&found);
         }
         if found.iter().any(|found| matches!(found, Err(Errno::NODATA))) {
             return Err(Errno::NODATA);
@@ -68,7 +72,7 @@ impl Directories<'_> {
         }
         let (mut layout, mut attributes) = self.merge_lookups(&found, gfid)?;
         let inode =
-            self.volume.inodes.get_or_insert(gfid, attributes.mode, layout.heal_source().unwrap_or_default());
+            self.inodes.get_or_insert(gfid, attributes.mode, layout.heal_source().unwrap_or_default());
         for (at, found) in found.iter().enumerate() {
             inode.set_readable(at, found.as_ref().ok().map(|found| found.readable));
         }
@@ -80,22 +84,23 @@ impl Directories<'_> {
             let replaced = |errno| {
                 if errno == Errno::NOENT && matches!(place, Loc::Name(..)) { Errno::AGAIN } else { errno }
             };
-            self.heal_owner(&found, &layout).await;
+            self.heal_directory_owner(&found, &layout).await;
             if let Loc::Name(parent, name) = place
                 && found.iter().any(Result::is_err)
             {
-                Box::pin(self.heal_copies((parent, name), &found, &mut layout)).await.map_err(replaced)?;
+                Box::pin(self.heal_directory_copies((parent, name), &found, &mut layout))
+                    .await
+                    .map_err(replaced)?;
             }
-            self.heal_xattrs(&found, &layout).await;
+            self.heal_directory_xattrs(&found, &layout).await;
             // Without DHT, the rest of the hash space belongs to subvolumes that this client does not see.
-            let is_partial_view = self.volume.options.is_absent && layout.ranges.iter().all(Option::is_some);
+            let is_partial_view = self.options.is_absent && layout.ranges.iter().all(Option::is_some);
             if !layout.is_complete() && !is_partial_view {
                 // Wait for a concurrent mkdir, which holds the name's lock until it has written the layout.
                 if let Loc::Name(parent, name) = place
                     && let Some(hashed) = layout.mds
                 {
-                    Box::pin(self.volume.namespace().with_name(hashed, (parent, name), async { Ok(()) }))
-                        .await?;
+                    Box::pin(self.namespace().with_name(hashed, (parent, name), async { Ok(()) })).await?;
                 }
                 match self.heal_layout(caller, gfid).await {
                     // A snapshot stays as it is, and names are then searched on all subvolumes.
@@ -109,8 +114,8 @@ impl Directories<'_> {
     }
 
     /// Combines the subvolumes' lookup results for a directory into its layout and attributes.
-    pub(super) fn merge_lookups(self, found: &[Result<LookupResult>], gfid: Gfid) -> Result<(Layout, Iatt)> {
-        let mut layout = self.volume.empty_layout();
+    pub(super) fn merge_lookups(&self, found: &[Result<LookupResult>], gfid: Gfid) -> Result<(Layout, Iatt)> {
+        let mut layout = self.empty_layout();
         let mut merged: Option<Iatt> = None;
         for (at, found) in found.iter().enumerate() {
             let Ok(found) = found else { continue };
@@ -139,11 +144,11 @@ impl Directories<'_> {
     }
 
     /// Writes a new layout for a directory whose layout has holes or overlaps.
-    async fn heal_layout(self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Layout, Iatt)> {
-        let held = self.volume.namespace().lock_layout(&[], gfid).await?;
+    async fn heal_layout(&self, caller: &Caller<'_>, gfid: Gfid) -> Result<(Layout, Iatt)> {
+        let held = self.namespace().lock_layout(&[], gfid).await?;
         // Another client or an administrator may have repaired the layout before we got the lock.
-        self.volume.replica_sets().for_each(|set| set.leases().forget_attributes(&gfid));
-        let found = self.volume.lookup_on_all(caller, Loc::Inode(gfid)).await;
+        self.replica_sets().for_each(|set| set.forget_attributes(&gfid));
+        let found = self.lookup_on_all(caller, Loc::Inode(gfid)).await;
         let mut done = self.merge_lookups(&found, gfid);
         // The range of an unreachable subvolume is no hole.
         if let Ok((layout, _)) = &mut done
@@ -155,13 +160,13 @@ impl Directories<'_> {
                 Err(errno) => done = Err(errno),
             }
         }
-        self.volume.namespace().unlock_layout(held);
+        self.namespace().unlock_layout(held);
         done
     }
 
-    async fn replace_layout(self, gfid: Gfid, old: &Layout) -> Result<Layout> {
-        let shares = self.shares(gfid, &self.volume.path(gfid, None), false, &[]).await;
-        let new = Layout { mds: old.mds, ..self.volume.empty_layout().divided(&shares, UNCOMMITTED) };
+    async fn replace_layout(&self, gfid: Gfid, old: &Layout) -> Result<Layout> {
+        let shares = self.layout_shares(gfid, &self.path(gfid, None), false, &[]).await;
+        let new = Layout { mds: old.mds, ..self.empty_layout().divided(&shares, UNCOMMITTED) };
         match self.prepare_new_holders(gfid, old, &new).await {
             // A split brain can be resolved only if the lookup succeeds.
             Ok(()) | Err(Errno::IO) => self.write_layout(gfid, &new).await.map(|()| new),
@@ -169,11 +174,11 @@ impl Directories<'_> {
         }
     }
 
-    pub(super) async fn write_layout(self, gfid: Gfid, layout: &Layout) -> Result<()> {
+    pub(super) async fn write_layout(&self, gfid: Gfid, layout: &Layout) -> Result<()> {
         self.write_ranges(gfid, layout, true).await
     }
 
-    pub(super) async fn write_ranges(self, gfid: Gfid, layout: &Layout, is_in_use: bool) -> Result<()> {
+    pub(super) async fn write_ranges(&self, gfid: Gfid, layout: &Layout, is_in_use: bool) -> Result<()> {
         let written = layout.ranges.iter().enumerate().filter_map(|(at, part)| {
             let values =
                 Dict::from_iter([(LAYOUT.as_bytes(), Value::Binary((*part)?.encode().to_vec().into()))]);
@@ -184,31 +189,31 @@ impl Directories<'_> {
 
     /// Writes one subvolume's hash range. If the directory `is_in_use`, its entries are locked too, so that
     /// the replicas cannot disagree on whether a create used an outdated layout.
-    async fn write_range(self, at: usize, gfid: Gfid, values: Dict<'static>, is_in_use: bool) -> Result<()> {
+    async fn write_range(&self, at: usize, gfid: Gfid, values: Dict<'static>, is_in_use: bool) -> Result<()> {
         let request = |_| {
             Request::SetXattr(SetXattr { gfid, flags: 0, values: values.clone(), xdata: internal_xdata() })
         };
         let caller = Caller::default();
-        let mut change = self.volume.metadata_transaction(at, gfid, None);
+        let mut change = self.metadata_transaction(at, gfid, None);
         let domain = self.subvolumes[at].name();
         change.locks.extend(is_in_use.then_some(Lock::Entry { domain, directory: gfid, name: b"" }));
         self.subvolumes[at].transact(&caller, change, request).await.map(drop)
     }
 
     /// Heals a directory and its ancestors, from the top down, so that they exist on all subvolumes.
-    async fn heal_path(self, caller: &Caller<'_>, gfid: Gfid) -> Result<()> {
+    async fn heal_directory_path(&self, caller: &Caller<'_>, gfid: Gfid) -> Result<()> {
         let mut path = Vec::new();
-        let mut at = self.volume.inodes.find(&gfid);
+        let mut at = self.inodes.find(&gfid);
         while let Some(directory) = at
             && path.len() < DEPTH_MAX
         {
             let Some((parent, name)) = directory.name() else { break };
             path.push((parent, name, directory.gfid));
-            at = self.volume.inodes.find(&parent);
+            at = self.inodes.find(&parent);
         }
         for (parent, name, gfid) in path.into_iter().rev() {
             // The name may belong to another directory by now.
-            let found = self.lookup(caller, Loc::Name(parent, &name), gfid).await;
+            let found = self.lookup_directory(caller, Loc::Name(parent, &name), gfid).await;
             found.map_err(|errno| errno.replace(Errno::AGAIN, Errno::STALE))?;
         }
         Ok(())
@@ -217,33 +222,33 @@ impl Directories<'_> {
     /// Creates `parent` on the subvolumes where `inode` is about to get a name in it. A subvolume lacks a directory
     /// that was made before it was added, or while it was down.
     pub(super) async fn prepare_parent(
-        self,
+        &self,
         caller: &Caller<'_>,
         parent: &Inode,
         inode: &Inode,
     ) -> Result<()> {
         let is_missing = |layout: Arc<Layout>| match inode.is_directory() {
             true => layout.ranges.contains(&None),
-            false => self.volume.is_distributed() && layout.ranges[inode.subvolume()].is_none(),
+            false => self.is_distributed() && layout.ranges[inode.subvolume()].is_none(),
         };
         if parent.layout().is_some_and(is_missing) {
-            Box::pin(self.heal_path_for(caller, parent.gfid)).await?;
+            Box::pin(self.heal_directory_path_for(caller, parent.gfid)).await?;
         }
         Ok(())
     }
 
     /// Heals a directory and its ancestors. The caller needs no right to search those, and root may be squashed.
-    pub(super) async fn heal_path_for(self, caller: &Caller<'_>, gfid: Gfid) -> Result<()> {
-        match self.heal_path(caller, gfid).await {
-            Err(Errno::ACCES) => self.heal_path(&Caller::default(), gfid).await,
+    pub(super) async fn heal_directory_path_for(&self, caller: &Caller<'_>, gfid: Gfid) -> Result<()> {
+        match self.heal_directory_path(caller, gfid).await {
+            Err(Errno::ACCES) => self.heal_directory_path(&Caller::default(), gfid).await,
             healed => healed,
         }
     }
 
     /// Makes a directory's entries durable on all connected bricks that have it. Upstream's bricks acknowledge this
     /// without flushing.
-    pub async fn flush(self, gfid: Gfid) -> Result<()> {
-        let sync = |at| self.volume.inode_on(at, gfid).sync_directory_on_each(gfid);
+    pub(crate) async fn flush_directory(&self, gfid: Gfid) -> Result<()> {
+        let sync = |at| self.inode_on(at, gfid).sync_directory_on_each(gfid);
         let outcomes = join_all((0..self.subvolumes.len()).map(sync)).await;
         for (subvolume, all) in self.subvolumes.iter().zip(outcomes) {
             let all: Vec<_> = all.into_iter().map(crate::errno::optional).collect();

@@ -9,9 +9,10 @@ use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::{CREATION_FLAGS, O_EXCL, O_TRUNC, OpenFlags};
 use gluster_format::rpc::Caller;
 
+use super::Volume;
 use super::lookup::ATTEMPTS_MAX;
 use super::rename::HashedEntry;
-use super::{ATIME, CTIME, Creator, DataChange, MTIME, PARENT_TIMES};
+use super::{ATIME, CTIME, DataChange, MTIME, PARENT_TIMES};
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, SYMBOLIC_LINK, kind};
@@ -28,7 +29,7 @@ pub(super) const FORCE_REPLACE_KEY: &str = "force-replace";
 
 pub(super) const LINK_MODE: u32 = 0o101_000;
 
-impl<'v> Creator<'v> {
+impl Volume {
     /// The xdata for CREATE and MKDIR: the new gfid, and the hash range that the brick should verify. Other
     /// requests carry only the gfid, because the brick would store the range as an xattr of the new inode.
     pub(super) fn create_xdata(layout: &Layout, at: usize, gfid: Gfid) -> Dict<'static> {
@@ -42,23 +43,23 @@ impl<'v> Creator<'v> {
 
     /// An entry transaction for a name that is to lead to the inode `creates`, with its file type. Heals the name first
     /// if the directory's good copies are no quorum: new replicas would accept a name that exists.
-    pub(super) async fn creating_transaction(
-        self,
+    pub(super) async fn creating_transaction<'v>(
+        &'v self,
         at: usize,
         (parent, name): (Gfid, &'v [u8]),
         creates: (Gfid, u32),
     ) -> Transaction<'v> {
         let subvolume = &self.subvolumes[at];
-        let readable = self.volume.inodes.find(&parent).and_then(|parent| parent.readable(at));
+        let readable = self.inodes.find(&parent).and_then(|parent| parent.readable(at));
         if readable.is_some_and(|readable| !subvolume.has_quorum(readable.data)) {
             // Usually the name does not exist.
             let _ = Box::pin(subvolume.lookup(&Caller::default(), Loc::Name(parent, name))).await;
         }
-        Transaction { creates: Some(creates), ..self.volume.entry_transaction(at, parent, name) }
+        Transaction { creates: Some(creates), ..self.entry_transaction(at, parent, name) }
     }
 
-    pub async fn create(
-        self,
+    pub(crate) async fn create(
+        &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
@@ -72,25 +73,25 @@ impl<'v> Creator<'v> {
 
     /// Opens a file that another client created after the kernel's lookup.
     async fn open_existing(
-        self,
+        &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
         flags: OpenFlags,
     ) -> Result<(Arc<Handle>, Iatt)> {
-        let name = self.volume.explicit_placement(name).map_or(name, |(name, _)| name);
-        let (inode, mut attributes) = self.volume.resolver().lookup(caller, parent, name).await?;
+        let name = self.explicit_placement(name).map_or(name, |(name, _)| name);
+        let (inode, mut attributes) = self.lookup(caller, parent, name).await?;
         if flags.intersects(O_TRUNC) {
-            attributes = self.volume.writer().apply(caller, (&inode, None), DataChange::Truncate(0)).await?;
+            attributes = self.apply_data_change(caller, (&inode, None), DataChange::Truncate(0)).await?;
         }
-        Ok((self.volume.descriptors().open(caller, inode, flags & !CREATION_FLAGS).await?, attributes))
+        Ok((self.open(caller, inode, flags & !CREATION_FLAGS).await?, attributes))
     }
 
     /// Creates a file, always with `O_EXCL`: otherwise a brick would open a link file or a stale copy, and
     /// truncate it outside any data transaction.
     /// Bricks store the xattrs in `extra` on the new file.
-    pub async fn create_new<'n>(
-        self,
+    pub(crate) async fn create_new<'n>(
+        &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &'n [u8],
@@ -98,7 +99,7 @@ impl<'v> Creator<'v> {
         (mode, umask): (u32, u32),
         extra: &Dict<'static>,
     ) -> Result<(Arc<Handle>, Iatt)> {
-        let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |name: &'n [u8], xdata: &Dict<'static>| {
             let (parent, name, flags) = (parent.gfid, name.into(), flags | O_EXCL);
             Request::Create(Create { parent, flags, mode, umask, name, xdata: xdata.clone() })
@@ -111,13 +112,13 @@ impl<'v> Creator<'v> {
         let (made, connected) = (replies.created, replies.connected.clone().ok_or(Errno::NOTCONN)?);
         let best = replies.into_best(BrickSet::NONE)?;
         let attributes = best.body::<Created>()?.attributes;
-        let inode = self.volume.register_new_inode(at, &attributes, made);
+        let inode = self.register_new_inode(at, &attributes, made);
         Ok((Handle::new(inode, (caller, flags), Fds::new(at, fds), connected), attributes))
     }
 
     /// Bricks store the xattrs in `extra` on the new inode.
-    pub async fn mknod<'n>(
-        self,
+    pub(crate) async fn mknod<'n>(
+        &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &'n [u8],
@@ -125,7 +126,7 @@ impl<'v> Creator<'v> {
         (mode, umask): (u32, u32),
         extra: &Dict<'static>,
     ) -> Result<(Arc<Inode>, Iatt)> {
-        let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |name: &'n [u8], xdata: &Dict<'static>| {
             let (parent, name) = (parent.gfid, name.into());
             Request::MkNod(MkNod { parent, dev, mode, umask, name, xdata: xdata.clone() })
@@ -134,8 +135,8 @@ impl<'v> Creator<'v> {
         self.register_created(made)
     }
 
-    pub async fn symlink<'n>(
-        self,
+    pub(crate) async fn symlink<'n>(
+        &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &'n [u8],
@@ -143,7 +144,7 @@ impl<'v> Creator<'v> {
         umask: u32,
         extra: &Dict<'static>,
     ) -> Result<(Arc<Inode>, Iatt)> {
-        let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |name: &'n [u8], xdata: &Dict<'static>| {
             let (parent, name, target) = (parent.gfid, name.into(), target.into());
             Request::SymLink(SymLink { parent, name, umask, target, xdata: xdata.clone() })
@@ -152,18 +153,18 @@ impl<'v> Creator<'v> {
         self.register_created(made)
     }
 
-    fn register_created(self, (at, replies): (usize, Replies)) -> Result<(Arc<Inode>, Iatt)> {
+    fn register_created(&self, (at, replies): (usize, Replies)) -> Result<(Arc<Inode>, Iatt)> {
         let made = replies.created;
         let answer = replies.into_best(BrickSet::NONE)?;
         let attributes = answer.body::<Linked>()?.attributes;
-        Ok((self.volume.register_new_inode(at, &attributes, made), attributes))
+        Ok((self.register_new_inode(at, &attributes, made), attributes))
     }
 
     /// Creates a non-directory on the subvolume that the layout and free space select. If `is_checked` is
     /// true, the brick compares layouts and refuses an outdated one; the layout is then reread and the create
     /// retried.
     async fn create_entry<'r>(
-        self,
+        &self,
         caller: &Caller<'_>,
         parent: &Inode,
         (name, kind): (&'r [u8], u32),
@@ -171,19 +172,19 @@ impl<'v> Creator<'v> {
         extra: &Dict<'static>,
         request: impl Fn(&'r [u8], &Dict<'static>) -> Request<'r>,
     ) -> Result<(usize, Replies)> {
-        let placed = self.volume.explicit_placement(name).filter(|_| is_checked);
+        let placed = self.explicit_placement(name).filter(|_| is_checked);
         let name = placed.map_or(name, |(name, _)| name);
-        let mut layout = self.volume.layout(caller, parent).await?;
+        let mut layout = self.layout(caller, parent).await?;
         loop {
-            let hashed = self.volume.hashed_subvolume(&layout, name)?;
+            let hashed = self.hashed_subvolume(&layout, name)?;
             let at = match placed {
-                Some((_, at)) if !self.volume.options.is_decommissioned[at] => at,
-                _ if kind == FILE => self.volume.space().placement_of_new(&layout, hashed).await,
+                Some((_, at)) if !self.options.is_decommissioned[at] => at,
+                _ if kind == FILE => self.space().placement_of_new(&layout, hashed).await,
                 _ => hashed,
             };
             let gfid = match extra.get(GFID_REQUEST_KEY) {
                 Some(Value::Gfid(wanted)) => *wanted,
-                _ => self.volume.transport.new_gfid(),
+                _ => self.transport.new_gfid(),
             };
             let mut xdata = if is_checked { Self::create_xdata(&layout, at, gfid) } else { gfid_xdata(gfid) };
             xdata
@@ -191,56 +192,48 @@ impl<'v> Creator<'v> {
                 .extend(extra.pairs.iter().filter(|(key, _)| **key != *GFID_REQUEST_KEY.as_bytes()).cloned());
             let change = self.creating_transaction(at, (parent.gfid, name), (gfid, kind)).await;
             let create = self.subvolumes[at].transact(caller, change, |_| request(name, &xdata));
-            let (links, entry) =
-                (self.volume.link_files(), HashedEntry { parent: parent.gfid, name, hashed });
-            match links.create_at(entry, &layout, gfid, at, is_checked, create).await {
+            let entry = HashedEntry { parent: parent.gfid, name, hashed };
+            match self.create_link_file_at(entry, &layout, gfid, at, is_checked, create).await {
                 Ok(replies) => return Ok((at, replies)),
-                Err(Errno::IO | Errno::AGAIN) => {
-                    layout = self.volume.newer_layout(caller, parent, &layout).await?
-                }
+                Err(Errno::IO | Errno::AGAIN) => layout = self.newer_layout(caller, parent, &layout).await?,
                 Err(errno) => return Err(errno),
             }
         }
     }
 
     /// Also creates a link file if the new name hashes to another subvolume.
-    pub async fn link(
-        self,
+    pub(crate) async fn link(
+        &self,
         caller: &Caller<'_>,
         inode: &Arc<Inode>,
         parent: &Inode,
         name: &[u8],
     ) -> Result<Iatt> {
-        let mut layout = self.volume.layout(caller, parent).await?;
-        self.volume.directories().prepare_parent(caller, parent, inode).await?;
+        let mut layout = self.layout(caller, parent).await?;
+        self.prepare_parent(caller, parent, inode).await?;
         if let Some(set) = self.subvolumes[inode.subvolume()].replicas() {
-            set.healer().introduce(inode).await;
+            set.introduce_inode(inode).await;
         }
         loop {
-            let hashed = self.volume.hashed_subvolume(&layout, name)?;
-            let pinned = if self.volume.is_distributed() {
-                Some(self.volume.migrations().pin(inode, None).await?)
-            } else {
-                None
-            };
+            let hashed = self.hashed_subvolume(&layout, name)?;
+            let pinned = if self.is_distributed() { Some(self.pin_file(inode, None).await?) } else { None };
             let (cached, xdata) = (inode.subvolume(), Dict::default());
             let link = self.link_on(caller, cached, inode.gfid, parent.gfid, name, &xdata);
-            let (links, entry) =
-                (self.volume.link_files(), HashedEntry { parent: parent.gfid, name, hashed });
-            let linked = links.create_at(entry, &layout, inode.gfid, cached, false, link).await;
+            let entry = HashedEntry { parent: parent.gfid, name, hashed };
+            let linked = self.create_link_file_at(entry, &layout, inode.gfid, cached, false, link).await;
             if let (Ok(file), true) = (&linked, hashed != cached) {
-                Box::pin(links.give_away(caller, hashed, file)).await;
+                Box::pin(self.give_away_link_file(caller, hashed, file)).await;
             }
-            self.volume.migrations().unpin(pinned);
+            self.unpin_file(pinned);
             match linked {
-                Err(Errno::AGAIN) => layout = self.volume.newer_layout(caller, parent, &layout).await?,
+                Err(Errno::AGAIN) => layout = self.newer_layout(caller, parent, &layout).await?,
                 linked => return linked,
             }
         }
     }
 
     pub(super) async fn link_on(
-        self,
+        &self,
         caller: &Caller<'_>,
         at: usize,
         gfid: Gfid,
@@ -248,10 +241,10 @@ impl<'v> Creator<'v> {
         name: &[u8],
         xdata: &Dict<'static>,
     ) -> Result<Iatt> {
-        let caller = self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
+        let caller = self.with_timestamp(caller, CTIME | PARENT_TIMES);
         let request =
             |_| Request::Link(Link { gfid, new_parent, new_name: name.into(), xdata: xdata.clone() });
-        let change = self.volume.entry_transaction(at, new_parent, name);
+        let change = self.entry_transaction(at, new_parent, name);
         let replies = self.subvolumes[at].transact(&caller, change, request).await?;
         Ok(replies.into_best(BrickSet::NONE)?.body::<Linked>()?.attributes)
     }

@@ -158,7 +158,7 @@ impl Exclusion {
         for at in 0..volume.subvolumes.len() {
             self.store_on(volume, at, record).await?;
         }
-        volume.directories().flush(self.directory).await
+        volume.flush_directory(self.directory).await
     }
 
     async fn store_on(&self, volume: &Volume, at: usize, record: &HolderRecord) -> Result<()> {

@@ -7,22 +7,22 @@ use futures_util::future::join_all;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT, brick};
 
-use super::{DEPTH_MAX, Resolver};
+use super::DEPTH_MAX;
+use super::Volume;
 use crate::errno::{ensure, optional};
 use crate::healer_client::HealerClient;
 use crate::{Errno, Inode, Result};
 
-impl Resolver<'_> {
-    fn brick_numbers(self) -> impl Iterator<Item = usize> {
+impl Volume {
+    fn brick_numbers(&self) -> impl Iterator<Item = usize> {
         self.subvolumes.iter().flat_map(|subvolume| subvolume.brick_numbers())
     }
 
     /// Finds an inode that has a name by its [`brick::short_id`]. Fails with ESTALE if there is none, or only on
     /// GlusterFS's bricks, and with ENOTCONN if it may be on a subvolume of which too few bricks have answered.
-    pub async fn resolve_short_id(self, id: u64) -> Result<Arc<Inode>> {
+    pub(crate) async fn resolve_short_id(&self, id: u64) -> Result<Arc<Inode>> {
         let key = &brick::short_id_key(id);
-        let ask =
-            async |number| (number, HealerClient::new(&self.volume.transport, number).xattr(ROOT, key).await);
+        let ask = async |number| (number, HealerClient::new(&self.transport, number).xattr(ROOT, key).await);
         let replies = BTreeMap::from_iter(join_all(self.brick_numbers().map(ask)).await);
         let gfids = replies.values().flatten().flat_map(|value| value.as_chunks().0);
         for gfid in gfids.filter(|gfid| brick::short_id(gfid) == id).collect::<BTreeSet<&Gfid>>() {
@@ -38,10 +38,10 @@ impl Resolver<'_> {
     }
 
     /// A directory in which an inode has a name. Fails with ESTALE for the root.
-    pub async fn parent(self, gfid: Gfid) -> Result<Arc<Inode>> {
+    pub(crate) async fn parent(&self, gfid: Gfid) -> Result<Arc<Inode>> {
         ensure(gfid != ROOT, Errno::STALE)?;
         for number in self.brick_numbers() {
-            let brick = HealerClient::new(&self.volume.transport, number);
+            let brick = HealerClient::new(&self.transport, number);
             let Some((parent, name)) = brick.locate(gfid, |_| false).await else { continue };
             let Some(parent) = optional(self.resolve(parent).await)? else { continue };
             // The brick may have missed a rename.
@@ -52,12 +52,12 @@ impl Resolver<'_> {
         }
         // A directory that exists has a path, so only a brick's error or a concurrent rename has hidden that.
         let inode = self.resolve(gfid).await?;
-        let may_have_name = inode.is_directory() || self.volume.health().has_subvolume_down();
+        let may_have_name = inode.is_directory() || self.health().has_subvolume_down();
         Err(if may_have_name && !inode.is_unlinked() { Errno::NOTCONN } else { Errno::STALE })
     }
 
     /// Fails with ESTALE unless an inode is `top`, or has a name below it.
-    pub async fn confirm_below(self, mut gfid: Gfid, top: Gfid) -> Result<()> {
+    pub(crate) async fn confirm_below(&self, mut gfid: Gfid, top: Gfid) -> Result<()> {
         for _ in 0..DEPTH_MAX {
             if top == ROOT || gfid == top {
                 return Ok(());

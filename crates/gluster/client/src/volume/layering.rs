@@ -8,7 +8,7 @@ use gluster_format::fop::{FXattrOp, Reply, Request, Values, XattrOp};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::Layering;
+use super::Volume;
 use super::lookup::ATTEMPTS_MAX;
 use crate::errno::{ensure, optional};
 use crate::inode::{Fds, Inode, RequestedXattrs};
@@ -56,7 +56,7 @@ impl Inspection {
     }
 }
 
-/// An exclusive INODELK on a whole file. It is not released on drop: pass it to [`Layering::unlock`].
+/// An exclusive INODELK on a whole file. It is not released on drop: pass it to [`Volume::unlock_file`].
 pub(crate) struct FileLock<'a> {
     at: usize,
     held: HeldLocks<'a>,
@@ -70,31 +70,30 @@ pub(crate) struct Watch {
     since: LogicalTime,
 }
 
-impl Layering<'_> {
+impl Volume {
     /// Returns `None` if leases would not reveal every later change of the file.
-    pub fn watch(self, inode: &Inode) -> Option<Watch> {
-        let watch =
-            Watch { at: inode.subvolume(), epoch: self.volume.transport.epoch(), since: LogicalTime::now() };
+    pub(crate) fn watch_file(&self, inode: &Inode) -> Option<Watch> {
+        let watch = Watch { at: inode.subvolume(), epoch: self.transport.epoch(), since: LogicalTime::now() };
         self.is_unchanged(inode, watch).then_some(watch)
     }
 
     /// Whether it is certain that no client has changed the file, and no brick has come or gone.
-    pub fn is_unchanged(self, inode: &Inode, Watch { at, epoch, since }: Watch) -> bool {
-        (at, epoch) == (inode.subvolume(), self.volume.transport.epoch())
+    pub(crate) fn is_unchanged(&self, inode: &Inode, Watch { at, epoch, since }: Watch) -> bool {
+        (at, epoch) == (inode.subvolume(), self.transport.epoch())
             && self.subvolumes[at].is_unchanged_since(&inode.gfid, since)
     }
 
-    /// Whether another client can have buffered changes of the file, which [`Self::inspect`] would wait for.
-    pub fn may_be_delegated(self, inode: &Inode) -> bool {
+    /// Whether another client can have buffered changes of the file, which [`Self::inspect_file`] would wait for.
+    pub(crate) fn may_be_delegated(&self, inode: &Inode) -> bool {
         self.subvolumes[inode.subvolume()].delegations().are_offered()
     }
 
     /// Releases this client's eager lock on a file that it has written through anonymous descriptors.
-    pub async fn finish_writes(self, inode: &Inode) {
+    pub(crate) async fn finish_writes(&self, inode: &Inode) {
         self.subvolumes[inode.subvolume()].finish_writes(inode).await;
     }
 
-    async fn lookup_file(self, at: usize, gfid: Gfid, fds: Option<&Fds>) -> Result<LookupResult> {
+    async fn lookup_file(&self, at: usize, gfid: Gfid, fds: Option<&Fds>) -> Result<LookupResult> {
         let found = match fds {
             Some(fds) => Box::pin(self.subvolumes[fds.subvolume].lookup_open(gfid, fds)).await,
             None => self.subvolumes[at].lookup(&Caller::default(), Loc::Inode(gfid)).await,
@@ -103,13 +102,13 @@ impl Layering<'_> {
     }
 
     /// Reads a file's attributes and requested xattrs. Under a lease this needs no call.
-    pub async fn inspect(self, inode: &Inode) -> Result<Inspection> {
+    pub(crate) async fn inspect_file(&self, inode: &Inode) -> Result<Inspection> {
         let look = async |at: usize| {
             let found = self.lookup_file(at, inode.gfid, None).await?;
             let seen = found.attributes.clone();
             Ok((Inspection::new(found, None), Some(seen)))
         };
-        let errno = match self.volume.migrations().follow(inode, look).await {
+        let errno = match self.at_current_location(inode, look).await {
             Err(errno @ (Errno::NOENT | Errno::STALE)) => errno,
             found => return found,
         };
@@ -122,31 +121,35 @@ impl Layering<'_> {
         Ok(Inspection::new(found, Some(fds)))
     }
 
-    pub async fn is_healed(self, inode: &Inode) -> Result<bool> {
+    pub(crate) async fn is_healed(&self, inode: &Inode) -> Result<bool> {
         self.subvolumes[inode.subvolume()].healer().is_healed(inode).await
     }
 
     /// Whether a file still has the name under which this client last saw it.
-    pub async fn keeps_name(self, inode: &Inode) -> Result<bool> {
+    pub(crate) async fn keeps_name(&self, inode: &Inode) -> Result<bool> {
         let Some((parent, name)) = inode.name() else { return Ok(false) };
-        self.volume.inode_on(inode.subvolume(), inode.gfid).has_name(parent, &name).await
+        self.inode_on(inode.subvolume(), inode.gfid).has_name(parent, &name).await
     }
 
     /// Like [`Self::keeps_name`], but first waits for a rename that is in progress. A create takes no namespace
     /// lock, so that rename may replace the file without knowing of it.
-    pub async fn keeps_name_after_renames(self, inode: &Inode) -> Result<bool> {
+    pub(crate) async fn keeps_name_after_renames(&self, inode: &Inode) -> Result<bool> {
         let Some((parent, name)) = inode.name() else { return Ok(false) };
         let root = &Caller::default();
-        let directory = match self.volume.inodes.find(&parent) {
+        let directory = match self.inodes.find(&parent) {
             Some(directory) => directory,
-            None => self.volume.directories().lookup_gfid(root, parent).await?.0,
+            None => self.lookup_directory_gfid(root, parent).await?.0,
         };
-        let hashed = self.volume.entry(root, &directory, &name).await?.hashed;
-        self.volume.namespace().with_name(hashed, (parent, &name), self.keeps_name(inode)).await
+        let hashed = self.entry(root, &directory, &name).await?.hashed;
+        self.namespace().with_name(hashed, (parent, &name), self.keeps_name(inode)).await
     }
 
     /// Locks a whole file in `domain`, and inspects it under the lock.
-    pub async fn lock<'a>(self, domain: &'a str, inode: &Inode) -> Result<(FileLock<'a>, Inspection)> {
+    pub(crate) async fn lock_file<'a>(
+        &self,
+        domain: &'a str,
+        inode: &Inode,
+    ) -> Result<(FileLock<'a>, Inspection)> {
         let (gfid, mut fds) = (inode.gfid, inode.unlinked_fds());
         for _ in 0..ATTEMPTS_MAX {
             let (at, lock) = match fds.take() {
@@ -155,13 +158,13 @@ impl Layering<'_> {
             };
             let held = optional(self.subvolumes[at].lock_without_delaying_unlink(lock).await)?;
             let lock = held.map(|held| FileLock { at, held });
-            let found = self.inspect(inode).await;
+            let found = self.inspect_file(inode).await;
             match (lock, found) {
                 (Some(lock), Ok(found)) if found.fds.is_some() || inode.subvolume() == at => {
                     return Ok((lock, found));
                 }
                 (Some(lock), found) => {
-                    self.unlock(lock).await;
+                    self.unlock_file(lock).await;
                     found?;
                 }
                 (None, found) => fds = found?.fds,
@@ -171,16 +174,16 @@ impl Layering<'_> {
     }
 
     /// Fails with ENOTCONN if a reconnect has released the lock.
-    pub fn check_lock(self, lock: &FileLock<'_>) -> Result<()> {
+    pub(crate) fn check_file_lock(&self, lock: &FileLock<'_>) -> Result<()> {
         ensure(self.subvolumes[lock.at].still_holds(&lock.held), Errno::NOTCONN)
     }
 
     /// Whether the lock has kept other clients out so far. It stays behind when a rebalance moves the file.
-    pub fn has_excluded_others(self, lock: &FileLock<'_>, inode: &Inode) -> bool {
-        self.check_lock(lock).is_ok() && inode.subvolume() == lock.at
+    pub(crate) fn has_excluded_others(&self, lock: &FileLock<'_>, inode: &Inode) -> bool {
+        self.check_file_lock(lock).is_ok() && inode.subvolume() == lock.at
     }
 
-    pub async fn unlock(self, lock: FileLock<'_>) {
+    pub(crate) async fn unlock_file(&self, lock: FileLock<'_>) {
         self.subvolumes[lock.at].unlock_before_close(lock.held).await;
     }
 
@@ -189,8 +192,8 @@ impl Layering<'_> {
     /// value, so replicas that differed agree afterwards, and an upstream client's concurrent XATTROP on a
     /// single brick, which takes no lock, is not lost. A disperse set is sent the new value instead.
     /// `seen` is a recent inspection of the file.
-    pub async fn update_counters<const N: usize>(
-        self,
+    pub(crate) async fn update_counters<const N: usize>(
+        &self,
         (inode, seen): (&Inode, &Inspection),
         key: &str,
         update: impl Fn(&RequestedXattrs) -> Result<[u64; N]>,
@@ -198,16 +201,16 @@ impl Layering<'_> {
         let (gfid, fds): (Gfid, Option<&Fds>) = (inode.gfid, seen.fds.as_ref());
         let run = async |at: usize| {
             let at = fds.map_or(at, |fds| fds.subvolume);
-            let held = if fds.is_none() && self.volume.can_migrate(inode) {
-                Box::pin(self.volume.migrations().lock_outside_switch(inode, at)).await?
+            let held = if fds.is_none() && self.can_migrate(inode) {
+                Box::pin(self.lock_outside_switch(inode, at)).await?
             } else {
-                self.subvolumes[at].lock(self.volume.metadata_transaction(at, gfid, fds).locks).await?
+                self.subvolumes[at].lock(self.metadata_transaction(at, gfid, fds).locks).await?
             };
             let change = async {
                 let found = self.lookup_file(at, gfid, fds).await?;
                 let new = update(&found.requested)?;
                 let after = self.set_counters((at, &held), fds, found, (key, new)).await?;
-                let Some(to) = self.volume.migrations().destination(inode, at, &after).await? else {
+                let Some(to) = self.migration_destination(inode, at, &after).await? else {
                     return Ok((new, Some(after)));
                 };
                 // A destination that has disappeared belonged to an aborted migration.
@@ -218,16 +221,16 @@ impl Layering<'_> {
             self.subvolumes[at].unlock_before_close(held).await;
             done
         };
-        self.volume.migrations().follow(inode, run).await
+        self.at_current_location(inode, run).await
     }
 
     async fn mirror_counters<const N: usize>(
-        self,
+        &self,
         to: usize,
         gfid: Gfid,
         counters: (&str, [u64; N]),
     ) -> Result<()> {
-        let held = self.subvolumes[to].lock(self.volume.metadata_transaction(to, gfid, None).locks).await?;
+        let held = self.subvolumes[to].lock(self.metadata_transaction(to, gfid, None).locks).await?;
         let change = async {
             self.set_counters((to, &held), None, self.lookup_file(to, gfid, None).await?, counters).await
         };
@@ -239,7 +242,7 @@ impl Layering<'_> {
     /// Brings the counters from the values that were `found` under the metadata lock to `new`. Returns the
     /// file's attributes, with its mode at that moment.
     async fn set_counters<const N: usize>(
-        self,
+        &self,
         (at, held): (usize, &HeldLocks<'_>),
         fds: Option<&Fds>,
         found: LookupResult,
@@ -274,7 +277,7 @@ impl Layering<'_> {
                 None => Request::XattrOp(XattrOp { gfid, flags, values, xdata }),
             }
         };
-        let change = self.volume.metadata_transaction(at, gfid, fds);
+        let change = self.metadata_transaction(at, gfid, fds);
         let replies = self.subvolumes[at].transact_locked(held, &Caller::default(), &change, request).await?;
         let answer = replies.into_best(found.readable.metadata)?;
         let reply: Reply<'_, Values<'_>> = answer.decode()?.0;

@@ -11,24 +11,24 @@ use super::directory_renames::RenameIntent;
 use super::entry_ops::gfid_xdata;
 use super::lookup::ATTEMPTS_MAX;
 use super::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller};
-use super::{Directories, SetAttributes, Volume};
+use super::{SetAttributes, Volume};
 use crate::errno::{ensure, optional};
 use crate::inode::DIRECTORY;
 use crate::layout::{HashRange, LAYOUT, Layout, UNCOMMITTED};
 use crate::replicate::LookupResult;
 use crate::{Errno, Result};
 
-impl Directories<'_> {
+impl Volume {
     /// The subvolumes that get a hash range in a directory, in range order, with their weights. If the
     /// directory `is_new`, full subvolumes are left out. The `absent` ones always are.
-    pub(super) async fn shares(
-        self,
+    pub(super) async fn layout_shares(
+        &self,
         gfid: Gfid,
         path: &[u8],
         is_new: bool,
         absent: &[usize],
     ) -> Vec<(usize, u64)> {
-        let options = &self.volume.options;
+        let options = &self.options;
         let mut order: Vec<usize> = (0..self.subvolumes.len()).collect();
         order.sort_by_key(|at| self.subvolumes[*at].name());
         let id = Uuid::from_bytes(gfid).to_string();
@@ -39,7 +39,7 @@ impl Directories<'_> {
             order.retain(|at| !options.is_decommissioned[*at]);
         }
         if is_new && order.len() > 1 {
-            let usages = self.volume.space().usages().await;
+            let usages = self.space().usages().await;
             let has_room = |at: &usize| usages[*at].is_none_or(|usage| usage.fits(0));
             if order.iter().any(has_room) {
                 order.retain(has_room);
@@ -47,7 +47,7 @@ impl Directories<'_> {
         }
         order.truncate(options.spread);
         if options.is_weighted && order.len() > 1 {
-            let usages = self.volume.space().usages().await;
+            let usages = self.space().usages().await;
             let mib = |at: usize| Some(usages[at]?.total_bytes.div_ceil(1 << 20)).filter(|mib| *mib > 0);
             if let Some(shares) = order.iter().map(|at| Some((*at, mib(*at)?))).collect() {
                 return shares;
@@ -58,23 +58,23 @@ impl Directories<'_> {
 
     /// The layout of a new directory, which the `absent` subvolumes lack. It has no misplaced names, so it is
     /// committed.
-    pub async fn child_layout(
-        self,
+    pub(crate) async fn child_layout(
+        &self,
         absent: &[usize],
         gfid: Gfid,
         (parent, name): (Gfid, &[u8]),
         first: usize,
     ) -> Layout {
-        let Volume { options, commit_hash, .. } = self.volume;
+        let Volume { options, commit_hash, .. } = self;
         let commit = if options.optimizes_lookups { commit_hash.current() } else { UNCOMMITTED };
-        let shares = self.shares(gfid, &self.volume.path(parent, Some(name)), true, absent).await;
-        let mut layout = Layout { mds: Some(first), ..self.volume.empty_layout().divided(&shares, commit) };
+        let shares = self.layout_shares(gfid, &self.path(parent, Some(name)), true, absent).await;
+        let mut layout = Layout { mds: Some(first), ..self.empty_layout().divided(&shares, commit) };
         absent.iter().for_each(|at| layout.ranges[*at] = None);
         layout
     }
 
     /// Copies the MDS's owner and mode to subvolumes that differ (`dht_dir_attr_heal`).
-    pub(super) async fn heal_owner(self, found: &[Result<LookupResult>], layout: &Layout) {
+    pub(super) async fn heal_directory_owner(&self, found: &[Result<LookupResult>], layout: &Layout) {
         // The root has no MDS, and a new brick's root has no hash range.
         let is_root = found.iter().flatten().any(|found| found.attributes.gfid == ROOT);
         let source = if is_root { layout.heal_source() } else { layout.mds };
@@ -83,21 +83,21 @@ impl Directories<'_> {
         };
         let differs = |own: &LookupResult| ownership(&own.attributes) != ownership(attributes);
         for at in (0..found.len()).filter(|at| found[*at].as_ref().is_ok_and(differs)) {
-            let copy = self.volume.inode_on(at, attributes.gfid);
+            let copy = self.inode_on(at, attributes.gfid);
             let apply = async |attributes: &Iatt, _: &Xattrs| copy.set(ownership(attributes)).await;
             // The next lookup tries again.
-            let _ = Box::pin(replicate_from_mds(self.volume.inode_on(model, attributes.gfid), apply)).await;
+            let _ = Box::pin(replicate_from_mds(self.inode_on(model, attributes.gfid), apply)).await;
         }
     }
 
     /// Copies a directory's metadata to the subvolumes that have a hash range only in the `new` layout. Bricks check
     /// permissions, and inherit groups and default ACLs, from their own copy, whose heal may have been interrupted.
-    pub(super) async fn prepare_new_holders(self, gfid: Gfid, old: &Layout, new: &Layout) -> Result<()> {
+    pub(super) async fn prepare_new_holders(&self, gfid: Gfid, old: &Layout, new: &Layout) -> Result<()> {
         let Some(model) = old.heal_source() else { return Ok(()) };
         let has_range = |layout: &Layout, at: usize| layout.ranges[at].is_some_and(HashRange::has_range);
         let is_new_holder = |at: &usize| *at != model && has_range(new, *at) && !has_range(old, *at);
         for at in (0..new.ranges.len()).filter(is_new_holder) {
-            let (model, copy) = (self.volume.inode_on(model, gfid), self.volume.inode_on(at, gfid));
+            let (model, copy) = (self.inode_on(model, gfid), self.inode_on(at, gfid));
             copy_directory_metadata(model, copy).await?;
         }
         Ok(())
@@ -105,8 +105,8 @@ impl Directories<'_> {
 
     /// Creates a directory on the subvolumes that lack it, with its owner, mode, times and xattrs. The caller
     /// must not hold the name's namespace lock.
-    pub(super) async fn heal_copies(
-        self,
+    pub(super) async fn heal_directory_copies(
+        &self,
         (parent, name): (Gfid, &[u8]),
         found: &[Result<LookupResult>],
         layout: &mut Layout,
@@ -115,24 +115,23 @@ impl Directories<'_> {
         let at = layout.heal_source().or_else(|| found.iter().position(Result::is_ok)).unwrap_or_default();
         let (Ok(model), false) = (&found[at], missing.is_empty()) else { return Ok(()) };
         let record = &model.rename;
-        let (mode, model) = (model.attributes.mode & 0o7777, self.volume.inode_on(at, model.attributes.gfid));
+        let (mode, model) = (model.attributes.mode & 0o7777, self.inode_on(at, model.attributes.gfid));
         // Without the lock, this would resurrect a directory that is being removed or renamed.
-        let hashed =
-            self.volume.renamer().hashed_entry((parent, name)).await?.map_or(model.at, |entry| entry.hashed);
-        let guard = self.volume.namespace().protect(hashed, parent, name).await?;
+        let hashed = self.hashed_entry((parent, name)).await?.map_or(model.at, |entry| entry.hashed);
+        let guard = self.namespace().protect(hashed, parent, name).await?;
         let healed = async {
             if !model.has_name(parent, name).await? || model.lookup().await?.rename != *record {
                 return Err(Errno::AGAIN);
             }
             for at in &missing {
-                let copy = self.volume.inode_on(*at, model.gfid);
+                let copy = self.inode_on(*at, model.gfid);
                 if let Some(found) = optional(copy.lookup().await)? {
                     // A concurrent mkdir has finished meanwhile.
                     if copy.has_name(parent, name).await? {
                         continue;
                     }
                     if let Some(set) = copy.subvolume().replicas()
-                        && Box::pin(set.names().unpark_directory(copy.gfid, parent, name)).await?
+                        && Box::pin(set.unpark_directory(copy.gfid, parent, name)).await?
                     {
                         return Err(Errno::AGAIN);
                     }
@@ -141,7 +140,7 @@ impl Directories<'_> {
                     return other_name.map(Some).ok_or(Errno::AGAIN);
                 }
                 if let Some(set) = copy.subvolume().replicas() {
-                    Box::pin(set.names().park_subdirectories(copy.gfid)).await?;
+                    Box::pin(set.park_subdirectories(copy.gfid)).await?;
                 }
                 ensure(self.subvolumes[hashed].still_holds(&guard), Errno::AGAIN)?;
                 let mut xdata = gfid_xdata(model.gfid);
@@ -161,9 +160,7 @@ impl Directories<'_> {
                     Err(errno @ (Errno::NOENT | Errno::STALE))
                         if !model.has_name(parent, name).await? && copy.has_name(parent, name).await? =>
                     {
-                        let remover = self.volume.remover();
-                        let _ =
-                            Box::pin(remover.rmdir_at(&dht_caller(), *at, parent, name, model.gfid)).await;
+                        let _ = Box::pin(self.rmdir_at(&dht_caller(), *at, parent, name, model.gfid)).await;
                         return Err(errno);
                     }
                     copied => copied?,
@@ -179,7 +176,7 @@ impl Directories<'_> {
         // directory with this gfid would hide the first one's files, so finish the rename.
         let intent = RenameIntent { old: (other_parent, &other_name), new: (parent, name), replaces: false };
         if intent.old != intent.new {
-            self.volume.renamer().recover_rename(model.gfid, intent).await?;
+            self.recover_rename(model.gfid, intent).await?;
         }
         Err(Errno::AGAIN)
     }

@@ -12,7 +12,7 @@ use gluster_format::fop::{
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::Lister;
+use super::Volume;
 use super::entry_ops::is_directory;
 use super::listing_dedup::ListingDedup;
 use super::lookup::data_file_among;
@@ -120,9 +120,9 @@ impl Cursor {
     }
 }
 
-impl Lister<'_> {
+impl Volume {
     /// No brick is called until the first read.
-    pub fn open(self, directory: Arc<Inode>) -> Result<DirStream> {
+    pub(crate) fn open_directory(&self, directory: Arc<Inode>) -> Result<DirStream> {
         ensure(directory.is_directory(), Errno::NOTDIR)?;
         Ok(DirStream { directory, cursor: Mutex::default(), hidden: None })
     }
@@ -133,8 +133,8 @@ impl Lister<'_> {
     /// # Errors
     /// The bricks' error. A listing that lacks entries, because a subvolume is down or a brick was lost while it was
     /// being read, fails with ENOTCONN after the other subvolumes' entries.
-    pub async fn read(
-        self,
+    pub(crate) async fn read_directory(
+        &self,
         caller: &Caller<'_>,
         listing: &DirStream,
         number: u64,
@@ -145,9 +145,9 @@ impl Lister<'_> {
             self.close_cursor(&listing.directory, &mut cursor);
             *cursor = Cursor { wants_only_names: cursor.wants_only_names, ..Cursor::default() };
         }
-        let layout = self.volume.layout(caller, &listing.directory).await?;
+        let layout = self.layout(caller, &listing.directory).await?;
         while number >= cursor.first + cursor.batch.len() as u64 {
-            if !self.advance(caller, &listing.directory, &layout, &mut cursor).await? {
+            if !self.advance_listing(caller, &listing.directory, &layout, &mut cursor).await? {
                 return Ok(false);
             }
             cursor.batch.retain(|named| Some(&*named.name) != listing.hidden);
@@ -161,12 +161,12 @@ impl Lister<'_> {
         Ok(true)
     }
 
-    pub async fn close(self, listing: &DirStream) {
+    pub(crate) async fn close_directory(&self, listing: &DirStream) {
         let mut cursor = listing.cursor.lock().await;
         self.close_cursor(&listing.directory, &mut cursor);
     }
 
-    pub(super) fn close_cursor(self, directory: &Inode, cursor: &mut Cursor) {
+    pub(super) fn close_cursor(&self, directory: &Inode, cursor: &mut Cursor) {
         if let Some(OpenCopy { member, fd, connection }) = cursor.open.take()
             && (self.subvolumes[cursor.subvolume].hides_bricks()
                 || connection == self.connection_to(cursor.subvolume, member))
@@ -176,13 +176,13 @@ impl Lister<'_> {
         }
     }
 
-    fn connection_to(self, at: usize, member: usize) -> Option<u32> {
+    fn connection_to(&self, at: usize, member: usize) -> Option<u32> {
         self.subvolumes[at].snapshot_connections().connections[member]
     }
 
     /// Loads the next batch of visible entries. Returns false at the end of the directory.
-    async fn advance(
-        self,
+    async fn advance_listing(
+        &self,
         caller: &Caller<'_>,
         directory: &Inode,
         layout: &Layout,
@@ -199,11 +199,11 @@ impl Lister<'_> {
                     }
                     names.retain(|named| {
                         self.is_shown(layout, named, &cursor.dedup)
-                            && (!self.volume.is_distributed() || cursor.dedup.admit(&named.name))
+                            && (!self.is_distributed() || cursor.dedup.admit(&named.name))
                     });
                     for named in &mut names {
-                        named.is_hashed = !self.volume.is_distributed()
-                            || layout.hashed_subvolume(&named.name) == Some(named.at);
+                        named.is_hashed =
+                            !self.is_distributed() || layout.hashed_subvolume(&named.name) == Some(named.at);
                     }
                     cursor.batch = names;
                     if !cursor.batch.is_empty() {
@@ -222,7 +222,7 @@ impl Lister<'_> {
             }
             (cursor.subvolume, cursor.offset, cursor.open) = (cursor.subvolume + 1, 0, None);
             cursor.cached_up_to.clear();
-            if self.volume.is_distributed()
+            if self.is_distributed()
                 && cursor.subvolume == self.subvolumes.len()
                 && cursor.dedup.start_second_pass()
             {
@@ -232,7 +232,7 @@ impl Lister<'_> {
         while cursor.failure.is_none()
             && let Some(name) = cursor.dedup.next_unresolved()
         {
-            let found = Box::pin(self.volume.lookup_on_all(caller, Loc::Name(directory.gfid, &name))).await;
+            let found = Box::pin(self.lookup_on_all(caller, Loc::Name(directory.gfid, &name))).await;
             let file = data_file_among(&found, layout.hashed_subvolume(&name));
             if file.is_none() && found.iter().any(|found| matches!(found, Err(Errno::NOTCONN))) {
                 cursor.failure = Some(Errno::NOTCONN);
@@ -250,9 +250,9 @@ impl Lister<'_> {
         if cursor.batch.is_empty() { cursor.failure.map_or(Ok(false), Err) } else { Ok(true) }
     }
 
-    /// Like [`Self::fetch`], but prefers a complete lease cache.
+    /// Like [`Self::fetch_batch`], but prefers a complete lease cache.
     async fn next_batch(
-        self,
+        &self,
         caller: &Caller<'_>,
         directory: &Inode,
         cursor: &mut Cursor,
@@ -263,16 +263,16 @@ impl Lister<'_> {
         }
         let replicas = self.subvolumes[at].replicas();
         let Some(set) = replicas.filter(|_| cursor.open.is_none() && !self.lists_bare(cursor)) else {
-            return self.fetch(caller, directory, cursor).await;
+            return self.fetch_batch(caller, directory, cursor).await;
         };
         if at == 0 && cursor.cached_up_to.is_empty() {
-            let sets = self.volume.replica_sets();
-            join_all(sets.map(|set| set.leases().prefetch_directory(caller, &directory.gfid))).await;
+            let sets = self.replica_sets();
+            join_all(sets.map(|set| set.prefetch_directory(caller, &directory.gfid))).await;
         }
-        let Some(all) = set.leases().cached_listing(caller, directory, &cursor.cached_up_to).await else {
-            return self.fetch(caller, directory, cursor).await;
+        let Some(all) = set.cached_listing(caller, directory, &cursor.cached_up_to).await else {
+            return self.fetch_batch(caller, directory, cursor).await;
         };
-        cursor.was_last = all.len() < self.volume.transport.listing_batch();
+        cursor.was_last = all.len() < self.transport.listing_batch();
         all.last().inspect(|last| cursor.cached_up_to.clone_from(&last.name));
         let named = |CachedDirEntry { name, attributes, has_link }| DirEntry {
             name,
@@ -289,15 +289,15 @@ impl Lister<'_> {
 
     /// Whether a listing uses READDIR, which reads no inodes. It cannot tell a link file from its data file, so it
     /// relies on the record of listed names.
-    fn lists_bare(self, cursor: &Cursor) -> bool {
+    fn lists_bare(&self, cursor: &Cursor) -> bool {
         cursor.wants_only_names
-            && (cursor.insists_on_names || !self.volume.options.forces_readdirp)
+            && (cursor.insists_on_names || !self.options.forces_readdirp)
             && self.subvolumes[cursor.subvolume].can_list_bare()
     }
 
     /// Reads the next batch from the cursor's subvolume. Returns `None` at the subvolume's end.
-    pub(super) async fn fetch(
-        self,
+    pub(super) async fn fetch_batch(
+        &self,
         caller: &Caller<'_>,
         directory: &Inode,
         cursor: &mut Cursor,
@@ -367,7 +367,7 @@ impl Lister<'_> {
     /// Whether an entry belongs in a directory listing. Link files do not. A subdirectory is listed from the
     /// first subvolume on which it is seen, since a new subvolume may lack it. Once the listing has too many
     /// names to remember, a subdirectory is listed only from its hashed subvolume.
-    fn is_shown(self, layout: &Layout, named: &DirEntry, once: &ListingDedup) -> bool {
+    fn is_shown(&self, layout: &Layout, named: &DirEntry, once: &ListingDedup) -> bool {
         if named.is_private() {
             return false;
         }
@@ -380,9 +380,9 @@ impl Lister<'_> {
     }
 
     /// Whether one subvolume's copy of a directory has no entry.
-    pub(super) async fn is_empty_on(self, at: usize, directory: &Inode) -> Result<bool> {
+    pub(super) async fn is_empty_on(&self, at: usize, directory: &Inode) -> Result<bool> {
         let mut cursor = Cursor::on(at);
-        while let Some(names) = self.fetch(&dht_caller(), directory, &mut cursor).await? {
+        while let Some(names) = self.fetch_batch(&dht_caller(), directory, &mut cursor).await? {
             if !names.iter().all(DirEntry::is_dot) {
                 self.close_cursor(directory, &mut cursor);
                 return Ok(false);
@@ -391,7 +391,7 @@ impl Lister<'_> {
         Ok(true)
     }
 
-    pub(super) async fn remove_stale_link_files(self, caller: &Caller<'_>, directory: &Inode) -> Result<()> {
+    pub(super) async fn remove_stale_link_files(&self, caller: &Caller<'_>, directory: &Inode) -> Result<()> {
         // Removing a directory needs no right to read it, and root may be squashed.
         let links = match self.link_files_in(caller, directory).await {
             Err(Errno::ACCES) => Box::pin(self.link_files_in(&Caller::default(), directory)).await?,
@@ -400,7 +400,7 @@ impl Lister<'_> {
         for link in links {
             // Repair under the name's lock: the data file may be about to be created, or may have replaced
             // the link file.
-            if Box::pin(self.volume.link_files().repair(directory.gfid, &link.name)).await? {
+            if Box::pin(self.repair_link_file(directory.gfid, &link.name)).await? {
                 return Err(Errno::NOTEMPTY);
             }
         }
@@ -408,7 +408,7 @@ impl Lister<'_> {
     }
 
     /// Lists a directory's link files. Fails with ENOTEMPTY if it has any other entry.
-    async fn link_files_in(self, caller: &Caller<'_>, directory: &Inode) -> Result<Vec<DirEntry>> {
+    async fn link_files_in(&self, caller: &Caller<'_>, directory: &Inode) -> Result<Vec<DirEntry>> {
         let mut links = Vec::new();
         for subvolume in 0..self.subvolumes.len() {
             let mut cursor = Cursor::on(subvolume);

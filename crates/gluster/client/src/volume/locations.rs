@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
-use super::Metadata;
+use super::Volume;
 use crate::healer_client::HealerClient;
 use crate::{Errno, Inode, Result};
 
@@ -20,14 +20,14 @@ const NODE_UUID_LIST: &str = "trusted.glusterfs.list-node-uuids";
 /// The prefix of a directory's xattrs that name the subvolume to which the rest of the key hashes.
 const HASHED_SUBVOLUME: &str = "dht.file.hashed-subvol.";
 
-impl Metadata<'_> {
+impl Volume {
     /// The value of the xattr `name` if it is one of these; `None` for any other xattr.
-    pub(super) async fn location_xattr(self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>> {
+    pub(super) async fn location_xattr(&self, inode: &Inode, name: &[u8]) -> Result<Option<Vec<u8>>> {
         if let Some(child) = name.strip_prefix(HASHED_SUBVOLUME.as_bytes()) {
             if child.is_empty() || !inode.is_directory() {
                 return Err(Errno::INVAL);
             }
-            let hashed = self.volume.layout(&Caller::default(), inode).await?.hashed_subvolume(child);
+            let hashed = self.layout(&Caller::default(), inode).await?.hashed_subvolume(child);
             return Ok(Some(self.subvolumes[hashed.ok_or(Errno::NODATA)?].name().into()));
         }
         let is_path = PATHINFO.iter().any(|key| key.as_bytes() == name);
@@ -38,7 +38,7 @@ impl Metadata<'_> {
             (0..self.subvolumes.len()).collect()
         } else {
             // A rebalance may have moved the file since its lookup.
-            vec![self.volume.resolver().resolve(inode.gfid).await?.subvolume()]
+            vec![self.resolve(inode.gfid).await?.subvolume()]
         };
         let mut parts: Vec<String> = Vec::new();
         for at in holders {
@@ -62,23 +62,23 @@ impl Metadata<'_> {
         Ok(Some(if is_path { self.with_distribution(inode, text) } else { text }.into_bytes()))
     }
 
-    async fn ask_bricks(self, at: usize, inode: &Inode, key: &str) -> Vec<Option<String>> {
+    async fn ask_bricks(&self, at: usize, inode: &Inode, key: &str) -> Vec<Option<String>> {
         let ask = async |number: usize| {
-            let value = HealerClient::new(&self.volume.transport, number).text_xattr(inode.gfid, key).await?;
+            let value = HealerClient::new(&self.transport, number).text_xattr(inode.gfid, key).await?;
             Some(String::from_utf8_lossy(&value).into_owned())
         };
         join_all(self.subvolumes[at].brick_numbers().into_iter().map(&ask)).await
     }
 
     /// Wraps the subvolumes' paths as `cluster/distribute` does, and adds a directory's hash ranges.
-    fn with_distribution(self, inode: &Inode, paths: String) -> String {
-        if !self.volume.is_distributed() {
+    fn with_distribution(&self, inode: &Inode, paths: String) -> String {
+        if !self.is_distributed() {
             return paths;
         }
-        let name = &self.volume.options.name;
+        let name = &self.options.name;
         let paths = format!("(<DISTRIBUTE:{name}> {paths})");
         let Some(layout) = inode.layout().filter(|_| inode.is_directory()) else { return paths };
-        let mut ranges: Vec<(u32, u32, &str)> = (layout.ranges.iter().zip(self.subvolumes))
+        let mut ranges: Vec<(u32, u32, &str)> = (layout.ranges.iter().zip(&self.subvolumes))
             .map(|(range, set)| (range.unwrap_or_default(), set))
             .map(|(range, set)| (range.start, range.stop, set.name()))
             .collect();

@@ -8,7 +8,7 @@ use gluster_format::fop::Reply;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::Migrations;
+use super::Volume;
 use super::rebalance::RECORD;
 use super::rename::FILE_MIGRATE_DOMAIN;
 use crate::errno::{ensure, optional};
@@ -40,15 +40,15 @@ pub(super) fn attributes_in(replies: &Replies) -> Option<Iatt> {
     })
 }
 
-impl Migrations<'_> {
-    pub(super) fn attributes_xdata(self) -> Dict<'static> {
-        Dict::from_iter(self.volume.is_distributed().then_some((WITH_ATTRIBUTES.as_bytes(), Value::Int(1))))
+impl Volume {
+    pub(super) fn attributes_xdata(&self) -> Dict<'static> {
+        Dict::from_iter(self.is_distributed().then_some((WITH_ATTRIBUTES.as_bytes(), Value::Int(1))))
     }
 
     /// Locks a file against migration, after waiting for a running one or recovering an abandoned one. Returns the
     /// file's subvolume and the lock. Fails with EAGAIN if the file is not on the `expected` subvolume.
-    pub(super) async fn pin(
-        self,
+    pub(super) async fn pin_file(
+        &self,
         inode: &Inode,
         expected: Option<usize>,
     ) -> Result<(usize, HeldLocks<'static>)> {
@@ -57,10 +57,10 @@ impl Migrations<'_> {
             let at = inode.subvolume();
             ensure(expected.is_none_or(|expected| expected == at), Errno::AGAIN)?;
             if let Some(held) = optional(self.subvolumes[at].lock(vec![lock.clone()]).await)? {
-                if !self.volume.is_distributed() {
+                if !self.is_distributed() {
                     return Ok((at, held));
                 }
-                let found = self.volume.inode_on(at, inode.gfid).lookup().await;
+                let found = self.inode_on(at, inode.gfid).lookup().await;
                 // Marks that survive every recovery belong to two diverged copies, which must stay removable.
                 if found.as_ref().is_ok_and(|found| {
                     found.link_to.is_none() || attempt == PIN_ATTEMPTS && !found.is_link_file()
@@ -69,13 +69,13 @@ impl Migrations<'_> {
                 }
                 self.subvolumes[at].unlock(held);
                 if optional(found)?.is_some() {
-                    match Box::pin(self.recover(at, inode.gfid, &[])).await {
+                    match Box::pin(self.recover_migration(at, inode.gfid, &[])).await {
                         Ok(()) | Err(Errno::EXIST) => {}
                         Err(errno) => return Err(errno),
                     }
                 }
             }
-            self.volume.resolver().find_file(inode.gfid).await?;
+            self.find_file(inode.gfid).await?;
         }
         Err(Errno::STALE)
     }
@@ -83,11 +83,11 @@ impl Migrations<'_> {
     /// Fetches the attributes of the file on subvolume `at`, where a POSIX lock was just granted, so that the
     /// caller can tell whether the file has migrated away. A lock on the obsolete copy would exclude no other
     /// client. A running switch excludes new locks, so one that `is_new` finishes an abandoned switch.
-    pub(super) async fn locked_file(self, inode: &Inode, at: usize, is_new: bool) -> Result<Option<Iatt>> {
-        if !self.volume.is_distributed() {
+    pub(super) async fn locked_file(&self, inode: &Inode, at: usize, is_new: bool) -> Result<Option<Iatt>> {
+        if !self.is_distributed() {
             return Ok(None);
         }
-        let found = match optional(self.volume.inode_on(at, inode.gfid).lookup().await) {
+        let found = match optional(self.inode_on(at, inode.gfid).lookup().await) {
             Ok(Some(found)) => found,
             Ok(None) => return Ok(Some(Iatt { mode: super::entry_ops::LINK_MODE, ..Iatt::default() })),
             Err(_) => return Ok(None),
@@ -98,37 +98,42 @@ impl Migrations<'_> {
         Ok(Some(found.attributes))
     }
 
-    pub(super) fn unpin(self, pinned: Option<(usize, HeldLocks<'_>)>) {
+    pub(super) fn unpin_file(&self, pinned: Option<(usize, HeldLocks<'_>)>) {
         pinned.into_iter().for_each(|(at, held)| self.subvolumes[at].unlock(held));
     }
 
     /// Whether the attributes `seen` on subvolume `at` are those of a link file, or of the source of a
     /// committed migration.
-    pub(super) async fn is_migrated_away(self, inode: &Inode, at: usize, seen: &Iatt) -> bool {
-        if let Ok(Some(to)) = self.destination(inode, at, seen).await {
-            let copy = self.volume.inode_on(to, inode.gfid).lookup().await;
+    pub(super) async fn is_migrated_away(&self, inode: &Inode, at: usize, seen: &Iatt) -> bool {
+        if let Ok(Some(to)) = self.migration_destination(inode, at, seen).await {
+            let copy = self.inode_on(to, inode.gfid).lookup().await;
             return copy.is_ok_and(|copy| !copy.is_link_file());
         }
         is_link(seen)
-            && self.volume.is_distributed()
-            && !self.volume.inode_on(at, inode.gfid).lookup().await.is_ok_and(|found| found.link_to.is_none())
+            && self.is_distributed()
+            && !self.inode_on(at, inode.gfid).lookup().await.is_ok_and(|found| found.link_to.is_none())
     }
 
     /// Whether upstream's rebalance process is migrating the file. It does not notice when a chmod clears the
     /// phase-1 bits; ours does, and restarts because writes may have been missed.
-    pub(super) async fn is_migrated_by_upstream(self, inode: &Inode, at: usize, seen: &Iatt) -> Result<bool> {
-        if self.destination(inode, at, seen).await?.is_none() {
+    pub(super) async fn is_migrated_by_upstream(
+        &self,
+        inode: &Inode,
+        at: usize,
+        seen: &Iatt,
+    ) -> Result<bool> {
+        if self.migration_destination(inode, at, seen).await?.is_none() {
             return Ok(false);
         }
-        let replicas = self.volume.inode_on(at, inode.gfid).replicas(&[RECORD]).await;
+        let replicas = self.inode_on(at, inode.gfid).replicas(&[RECORD]).await;
         Ok(replicas
             .is_ok_and(|replicas| replicas.iter().all(|(_, xattrs)| !xattrs.contains_key(RECORD.as_bytes()))))
     }
 
     /// Runs `act` on the inode's cached subvolume, and again on the new one if the file turns out to have
     /// migrated. `act` returns the last attributes that it saw, if any, which reveal a migration.
-    pub(super) async fn follow<T>(
-        self,
+    pub(super) async fn at_current_location<T>(
+        &self,
         inode: &Inode,
         act: impl AsyncFn(usize) -> Result<(T, Option<Iatt>)>,
     ) -> Result<T> {
@@ -143,11 +148,10 @@ impl Migrations<'_> {
             };
             if !may_be_elsewhere || !Box::pin(self.has_migrated(inode, at)).await? {
                 let (done, seen) = outcome?;
-                if seen.as_ref().is_some_and(is_link) && self.volume.is_distributed() && !inode.is_unlinked()
-                {
+                if seen.as_ref().is_some_and(is_link) && self.is_distributed() && !inode.is_unlinked() {
                     // The file may have been migrated and then unlinked, so that our descriptor refers to the
                     // emptied source.
-                    let found = Box::pin(self.volume.resolver().find_file(inode.gfid)).await;
+                    let found = Box::pin(self.find_file(inode.gfid)).await;
                     optional(found)?.ok_or(Errno::STALE)?;
                 }
                 return Ok(done);
@@ -156,26 +160,31 @@ impl Migrations<'_> {
     }
 
     /// Fails with ESTALE if the file has migrated away from subvolume `at`.
-    pub(super) async fn confirm_on(self, inode: &Inode, at: usize) -> Result<()> {
-        let is_plain = optional(self.volume.inode_on(at, inode.gfid).lookup().await)?
+    pub(super) async fn confirm_migration_on(&self, inode: &Inode, at: usize) -> Result<()> {
+        let is_plain = optional(self.inode_on(at, inode.gfid).lookup().await)?
             .is_some_and(|found| found.link_to.is_none());
         if !is_plain && self.has_migrated(inode, at).await? { Err(Errno::STALE) } else { Ok(()) }
     }
 
     /// Whether the file is now on another subvolume than `from`. Fails if that cannot be determined, because
     /// the operation may have gone to an obsolete copy.
-    async fn has_migrated(self, inode: &Inode, from: usize) -> Result<bool> {
-        Ok(self.volume.can_migrate(inode)
-            && optional(self.volume.resolver().find_file(inode.gfid).await)?.is_some()
+    async fn has_migrated(&self, inode: &Inode, from: usize) -> Result<bool> {
+        Ok(self.can_migrate(inode)
+            && optional(self.find_file(inode.gfid).await)?.is_some()
             && inode.subvolume() != from)
     }
 
     /// The destination subvolume, if the attributes `seen` on subvolume `at` show a migration in phase 1.
-    pub(super) async fn destination(self, inode: &Inode, at: usize, seen: &Iatt) -> Result<Option<usize>> {
-        if !is_phase_one(seen) || !self.volume.is_distributed() {
+    pub(super) async fn migration_destination(
+        &self,
+        inode: &Inode,
+        at: usize,
+        seen: &Iatt,
+    ) -> Result<Option<usize>> {
+        if !is_phase_one(seen) || !self.is_distributed() {
             return Ok(None);
         }
         let found = self.subvolumes[at].lookup(&Caller::default(), Loc::Inode(inode.gfid)).await?;
-        Ok(found.link_to.and_then(|link| self.volume.subvolume_named(&link)).filter(|to| *to != at))
+        Ok(found.link_to.and_then(|link| self.subvolume_named(&link)).filter(|to| *to != at))
     }
 }

@@ -9,8 +9,9 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
 
+use super::Volume;
 use super::entry_ops::gfid_xdata;
-use super::{ATIME, CTIME, Creator, MTIME, PARENT_TIMES, as_directory};
+use super::{ATIME, CTIME, MTIME, PARENT_TIMES, as_directory};
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{DIRECTORY, Inode};
@@ -19,27 +20,27 @@ use crate::layout::{Layout, MDS};
 use crate::replicate::Loc;
 use crate::{Errno, Result};
 
-impl Creator<'_> {
+impl Volume {
     /// Creates a directory with the given gfid. Retries keep the gfid, because a replica with an outdated
     /// layout may have accepted an earlier attempt.
-    pub async fn mkdir(
-        self,
+    pub(crate) async fn mkdir(
+        &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
         mode: (u32, u32),
         gfid: Gfid,
     ) -> Result<(Arc<Inode>, Iatt)> {
-        let caller = &self.volume.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
-        let parent_layout = self.volume.layout(caller, parent).await?;
-        let hashed = self.volume.hashed_subvolume(&parent_layout, name)?;
+        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
+        let parent_layout = self.layout(caller, parent).await?;
+        let hashed = self.hashed_subvolume(&parent_layout, name)?;
         if parent_layout.ranges.contains(&None) {
-            Box::pin(self.volume.directories().heal_path_for(caller, parent.gfid)).await?;
+            Box::pin(self.heal_directory_path_for(caller, parent.gfid)).await?;
         }
         let make = async {
             if parent_layout.is_migrating() {
                 // An interrupted mkdir may have left the directory on the name's previous hashed subvolume.
-                for found in self.volume.lookup_on_all(caller, Loc::Name(parent.gfid, name)).await {
+                for found in self.lookup_on_all(caller, Loc::Name(parent.gfid, name)).await {
                     if optional(found)?.is_some_and(|found| found.attributes.gfid != gfid) {
                         return Err(Errno::EXIST);
                     }
@@ -49,33 +50,32 @@ impl Creator<'_> {
             let (attributes, absent) =
                 self.mkdir_everywhere(caller, parent.gfid, name, mode, gfid, placement).await?;
             // A heal creates the missing copies and the layout, but only if every subvolume replies.
-            if !absent.is_empty() && !absent.iter().any(|at| self.volume.health().is_down(*at)) {
+            if !absent.is_empty() && !absent.iter().any(|at| self.health().is_down(*at)) {
                 return Ok((attributes, None));
             }
-            let layout =
-                self.volume.directories().child_layout(&absent, gfid, (parent.gfid, name), hashed).await;
-            let held = self.volume.namespace().lock_layout(&absent, gfid).await?;
-            let written = self.volume.directories().write_ranges(gfid, &layout, false).await;
-            self.volume.namespace().unlock_layout(held);
+            let layout = self.child_layout(&absent, gfid, (parent.gfid, name), hashed).await;
+            let held = self.namespace().lock_layout(&absent, gfid).await?;
+            let written = self.write_ranges(gfid, &layout, false).await;
+            self.namespace().unlock_layout(held);
             written.map(|()| (attributes, Some(layout)))
         };
-        let made = self.volume.namespace().with_name(hashed, (parent.gfid, name), make).await;
+        let made = self.namespace().with_name(hashed, (parent.gfid, name), make).await;
         let (attributes, layout) = match made {
             // The brick rejected the request because our layout of the parent is outdated.
             Err(Errno::IO) => {
-                self.volume.newer_layout(caller, parent, &parent_layout).await?;
+                self.newer_layout(caller, parent, &parent_layout).await?;
                 return Box::pin(self.mkdir(caller, parent, name, mode, gfid)).await;
             }
             made => made?,
         };
-        let inode = self.volume.register_new_inode(hashed, &attributes, BrickSet::NONE);
+        let inode = self.register_new_inode(hashed, &attributes, BrickSet::NONE);
         inode.set_readable(hashed, None);
         inode.set_name(parent.gfid, name);
         match layout {
-            Some(layout) => inode.set_layout(layout, self.volume.transport.now().0),
+            Some(layout) => inode.set_layout(layout, self.transport.now().0),
             // Heal after unlocking, because the parent may need a new layout. The directory exists even if this
             // fails, and the next lookup tries again.
-            None => drop(Box::pin(self.volume.directories().heal_path_for(caller, gfid)).await),
+            None => drop(Box::pin(self.heal_directory_path_for(caller, gfid)).await),
         }
         Ok((inode, as_directory(attributes)))
     }
@@ -83,7 +83,7 @@ impl Creator<'_> {
     /// Creates the directory on the hashed subvolume, which becomes its MDS, and then on the others. Also
     /// returns those that have not made it.
     async fn mkdir_everywhere(
-        self,
+        &self,
         caller: &Caller<'_>,
         parent: Gfid,
         name: &[u8],
@@ -103,7 +103,7 @@ impl Creator<'_> {
                 // Another client's lookup may have healed the directory onto this subvolume already.
                 Ok(_) | Err(Errno::EXIST) => {}
                 Err(Errno::NOENT | Errno::STALE) => absent.push(at),
-                Err(Errno::NOTCONN) if self.volume.health().is_down(at) => absent.push(at),
+                Err(Errno::NOTCONN) if self.health().is_down(at) => absent.push(at),
                 // The hashed subvolume has decided on the quota, which does not apply to the heal that follows.
                 Err(Errno::DQUOT) => absent.push(at),
                 Err(errno) => return Err(errno),
@@ -113,7 +113,7 @@ impl Creator<'_> {
     }
 
     async fn mkdir_at(
-        self,
+        &self,
         caller: &Caller<'_>,
         at: usize,
         (parent, name): (Gfid, &[u8]),

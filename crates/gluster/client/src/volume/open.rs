@@ -6,7 +6,7 @@ use gluster_format::fop::{ANONYMOUS_FD, Flush, Open, OpenedFd, Release, Request}
 use gluster_format::open_flags::{O_ACCMODE, O_TRUNC, OpenFlags};
 use gluster_format::rpc::Caller;
 
-use super::Descriptors;
+use super::Volume;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle, Inode};
 use crate::replicate::{Absence, Replicate};
@@ -23,11 +23,11 @@ fn shared_members(inode: &Inode, fds: &Fds) -> BrickSet {
     shared
 }
 
-impl Descriptors<'_> {
+impl Volume {
     /// Opens a file on its bricks, which then keep it if any client removes it. Under a lease the session defers
     /// the OPEN. Fails with EIO in split-brain.
     pub(crate) async fn open(
-        self,
+        &self,
         caller: &Caller<'_>,
         inode: Arc<Inode>,
         flags: OpenFlags,
@@ -37,9 +37,9 @@ impl Descriptors<'_> {
         let opener = if is_read_only { &Caller::default() } else { caller };
         let open = async |at: usize| {
             if let Some(set) = self.subvolumes[at].replicas()
-                && (flags.intersects(O_TRUNC) || set.split_brain().choice(&inode.gfid).is_none())
+                && (flags.intersects(O_TRUNC) || set.split_brain_choice(&inode.gfid).is_none())
             {
-                set.healer().refuse_split_brain(&inode).await?;
+                set.refuse_split_brain(&inode).await?;
             }
             let connected = self.subvolumes[at].snapshot_connections();
             let fds = match self.open_on_all(opener, at, &inode, flags).await {
@@ -51,7 +51,7 @@ impl Descriptors<'_> {
             };
             Ok(((Fds::new(at, fds), connected), None))
         };
-        let (fds, connected) = match self.volume.migrations().follow(&inode, open).await {
+        let (fds, connected) = match self.at_current_location(&inode, open).await {
             Err(errno @ (Errno::NOENT | Errno::STALE)) if is_read_only => {
                 let fds = Box::pin(self.fds_of_unlinked(&inode)).await.ok_or(errno)?;
                 let connected = self.subvolumes[fds.subvolume].snapshot_connections();
@@ -63,7 +63,7 @@ impl Descriptors<'_> {
     }
 
     /// Descriptors for reading a file that is unlinked but open. Upstream's bricks do not open such a file again.
-    async fn fds_of_unlinked(self, inode: &Inode) -> Option<Fds> {
+    async fn fds_of_unlinked(&self, inode: &Inode) -> Option<Fds> {
         if !inode.is_unlinked() && !self.detect_unlink(inode).await {
             return None;
         }
@@ -72,12 +72,12 @@ impl Descriptors<'_> {
         match handles.iter().find(|handle| handle.is_readable() && !handle.is_direct()) {
             Some(reader) => Some(reader.fds().shared()),
             // These last only as long as the file is open for others.
-            None => Some(self.volume.anonymous_fds(handles.first()?.fds().subvolume)),
+            None => Some(self.anonymous_fds(handles.first()?.fds().subvolume)),
         }
     }
 
     /// Asks an open file's descriptors whether another client has removed its last name, and records that.
-    async fn detect_unlink(self, inode: &Inode) -> bool {
+    async fn detect_unlink(&self, inode: &Inode) -> bool {
         let Some(fds) = inode.open_fds() else { return false };
         let found = self.subvolumes[fds.subvolume].lookup_open(inode.gfid, &fds).await;
         // A link file is the emptied source of a migration.
@@ -90,7 +90,7 @@ impl Descriptors<'_> {
     /// Runs `act`, and again if it has not found a file that turns out to be unlinked but open. Upstream's bricks reach
     /// such a file only through [`Inode::unlinked_fds`].
     pub(super) async fn reach_if_unlinked<T>(
-        self,
+        &self,
         inode: &Inode,
         act: impl AsyncFn() -> Result<T>,
     ) -> Result<T> {
@@ -105,7 +105,7 @@ impl Descriptors<'_> {
     }
 
     pub(super) async fn open_on_all(
-        self,
+        &self,
         caller: &Caller<'_>,
         at: usize,
         inode: &Inode,
@@ -131,7 +131,7 @@ impl Descriptors<'_> {
             let is_outvoted =
                 |set: &&Arc<Replicate>| std::mem::take(&mut may_fill) && set.is_outvoted_by_absence(&replies);
             let set = subvolume.replicas().filter(is_outvoted).ok_or(replies.error())?;
-            if !Box::pin(set.names().fill_path(inode.gfid, Absence::Unexplained)).await {
+            if !Box::pin(set.fill_path(inode.gfid, Absence::Unexplained)).await {
                 return Err(replies.error());
             }
         }
@@ -139,7 +139,7 @@ impl Descriptors<'_> {
 
     /// Opens real descriptors for this client's handles that use anonymous ones, so that they survive the
     /// file's unlink.
-    pub(super) async fn keep_open(self, caller: &Caller<'_>, inode: &Inode) -> Result<()> {
+    pub(super) async fn keep_open(&self, caller: &Caller<'_>, inode: &Inode) -> Result<()> {
         for handle in inode.handles() {
             // Follow the file if it has migrated. A lost lock is reported at the handle's next use.
             let _ = self.current_fds(&handle).await;
@@ -155,7 +155,7 @@ impl Descriptors<'_> {
     }
 
     /// Releases the eager lock taken through an open file, and closes its descriptors on the bricks.
-    pub(crate) async fn release(self, handle: &Handle) {
+    pub(crate) async fn release(&self, handle: &Handle) {
         let _recalled = handle.recall_fds().await;
         // Keep a concurrent reconnect from reopening the file.
         let _guard = handle.reopen_lock.lock().await;
@@ -164,7 +164,7 @@ impl Descriptors<'_> {
     }
 
     /// Closes those of `fds` that no open file shares.
-    pub(super) async fn close_file(self, inode: &Inode, fds: &Fds) {
+    pub(super) async fn close_file(&self, inode: &Inode, fds: &Fds) {
         let (gfid, subvolume) = (inode.gfid, &self.subvolumes[fds.subvolume]);
         let shared = shared_members(inode, fds);
         if let Some(set) = subvolume.replicas() {
@@ -178,7 +178,7 @@ impl Descriptors<'_> {
     }
 
     /// Handles close(2): releases this client's eager lock on the file and the caller's POSIX locks.
-    pub(crate) async fn flush(self, caller: &Caller<'_>, handle: &Handle) -> Result<()> {
+    pub(crate) async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<()> {
         let (gfid, fds) = (handle.inode.gfid, handle.fds());
         let subvolume = &self.subvolumes[fds.subvolume];
         subvolume.finish_writes(&handle.inode).await;

@@ -7,7 +7,7 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Link, Lookup, PrePost, Reply, Request, Unlink};
 use gluster_format::rpc::Caller;
 
-use super::Orphans;
+use super::Volume;
 use crate::brick_set::BrickSet;
 use crate::errno::{ensure, optional};
 use crate::healer_client::HealerClient;
@@ -33,28 +33,32 @@ async fn orphans_on(subvolume: &Subvolume, gfid: Gfid) -> BrickSet {
     if is_certain { replies.succeeded() } else { BrickSet::NONE }
 }
 
-impl Orphans<'_> {
+impl Volume {
     /// Passes to `take` the names that any connected brick has in a directory, some of them several times. Fails
     /// with ENOTCONN if names may be missing.
-    pub async fn list_every_copy(self, directory: Gfid, mut take: impl FnMut(&[u8])) -> Result<()> {
-        let epoch = self.volume.transport.epoch();
+    pub(crate) async fn list_every_copy(&self, directory: Gfid, mut take: impl FnMut(&[u8])) -> Result<()> {
+        let epoch = self.transport.epoch();
         let bricks = (0..self.subvolumes.len()).flat_map(|at| self.subvolumes[at].brick_numbers());
-        for brick in bricks.filter(|brick| self.volume.transport.connection(*brick).is_some()) {
-            let client = HealerClient::new(&self.volume.transport, brick);
+        for brick in bricks.filter(|brick| self.transport.connection(*brick).is_some()) {
+            let client = HealerClient::new(&self.transport, brick);
             let Some(mut reader) = optional(client.open_directory(directory).await)? else { continue };
             while let Some(names) = reader.next_names().await? {
                 names.iter().for_each(|name| take(name));
             }
         }
-        let is_whole = self.volume.transport.epoch() == epoch
-            && self.volume.health().unavailable_subvolumes().is_empty();
+        let is_whole = self.transport.epoch() == epoch && self.health().unavailable_subvolumes().is_empty();
         ensure(is_whole, Errno::NOTCONN)
     }
 
     /// Removes the orphaned handles of a file. No request does that, so the file gets the unused `name` in
     /// `parent` and loses it again, as it does if an interrupted attempt has left that name. Returns whether anything
     /// was removed. A disperse set outvotes such a brick instead.
-    pub async fn remove_orphaned_handles(self, gfid: Gfid, parent: Gfid, name: &[u8]) -> Result<bool> {
+    pub(crate) async fn remove_orphaned_handles(
+        &self,
+        gfid: Gfid,
+        parent: Gfid,
+        name: &[u8],
+    ) -> Result<bool> {
         let (root, mut has_removed) = (&Caller::default(), false);
         let link = |_| {
             Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), xdata: internal_xdata() })
@@ -69,7 +73,7 @@ impl Orphans<'_> {
                 continue;
             }
             // Without the lock, self-heal could spread the name.
-            let held = set.lock(self.volume.entry_transaction(at, parent, name).locks).await?;
+            let held = set.lock(self.entry_transaction(at, parent, name).locks).await?;
             set.call(orphans, root, &[], link).await;
             has_removed |= !set.call(all, root, &[], unlink).await.succeeded().is_empty();
             set.unlock(held);
@@ -78,8 +82,8 @@ impl Orphans<'_> {
     }
 
     /// Asks every brick for a file. Fails with ENOTCONN if a subvolume has no quorum.
-    pub async fn presence(self, gfid: Gfid) -> Result<Presence> {
-        if self.volume.inodes.find(&gfid).is_some_and(|inode| inode.is_unlinked() && inode.is_open()) {
+    pub(crate) async fn presence(&self, gfid: Gfid) -> Result<Presence> {
+        if self.inodes.find(&gfid).is_some_and(|inode| inode.is_unlinked() && inode.is_open()) {
             return Ok(Presence::Lingering);
         }
         let mut all: Vec<Presence> = Vec::new();

@@ -9,7 +9,7 @@ use gluster_format::fop::{FGetXattr, INTERRUPT_LOCK, Lk, LockCommand, LockKind, 
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
-use super::PosixLocks;
+use super::Volume;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::inode::{Fds, Handle};
@@ -22,9 +22,9 @@ const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a waiter asks again while the lock's holder lacks it on the first brick.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-impl PosixLocks<'_> {
-    pub async fn lock(
-        self,
+impl Volume {
+    pub(crate) async fn posix_lock(
+        &self,
         caller: &Caller<'_>,
         handle: &Handle,
         command: LockCommand,
@@ -38,13 +38,13 @@ impl PosixLocks<'_> {
         let ask = async |_| {
             if !handle.fds().is_open() {
                 // Bricks tie a lock to a descriptor, and an anonymous one ends with the call.
-                self.volume.descriptors().keep_open(&Caller::default(), &handle.inode).await?;
+                self.keep_open(&Caller::default(), &handle.inode).await?;
             }
-            let fds = self.volume.descriptors().current_fds(handle).await?;
+            let fds = self.current_fds(handle).await?;
             self.lock_in_turn(caller, (handle, &fds), command, range).await
         };
-        let follow = async || self.volume.migrations().follow(&handle.inode, &ask).await;
-        let answer = self.volume.descriptors().reach_if_unlinked(&handle.inode, follow).await?;
+        let follow = async || self.at_current_location(&handle.inode, &ask).await;
+        let answer = self.reach_if_unlinked(&handle.inode, follow).await?;
         let found = answer.body::<LockRange<'_>>()?;
         if command != LockCommand::Get && !is_unlock {
             record(handle, range);
@@ -58,7 +58,7 @@ impl PosixLocks<'_> {
     /// A request blocks only while no brick has granted it. Otherwise it would keep the holder from taking its lock on a
     /// brick that is new or has restarted, and would win once the remaining bricks are replaced too.
     async fn lock_in_turn(
-        self,
+        &self,
         caller: &Caller<'_>,
         (handle, fds): (&Handle, &Fds),
         command: LockCommand,
@@ -89,7 +89,7 @@ impl PosixLocks<'_> {
         let confirm = async {
             let answer = outcome?;
             ensure(subvolume.has_quorum(granted), Errno::NOTCONN)?;
-            Ok((answer, self.volume.migrations().locked_file(&handle.inode, fds.subvolume, is_new).await?))
+            Ok((answer, self.locked_file(&handle.inode, fds.subvolume, is_new).await?))
         };
         let outcome = confirm.await;
         if outcome.is_err() && is_new {
@@ -101,20 +101,20 @@ impl PosixLocks<'_> {
         outcome
     }
 
-    pub async fn wait_for_lock(
-        self,
+    pub(crate) async fn wait_for_lock(
+        &self,
         caller: &Caller<'_>,
         handle: &Handle,
         range: &LockRange<'static>,
         mut interrupt: oneshot::Receiver<()>,
     ) -> Result<()> {
         loop {
-            let mut lock = pin!(self.lock(caller, handle, LockCommand::SetWait, range));
+            let mut lock = pin!(self.posix_lock(caller, handle, LockCommand::SetWait, range));
             match select(&mut lock, &mut interrupt).await {
                 // A cancellation also hits other threads that wait for the same range.
                 Either::Left((Err(Errno::INTR), _)) => continue,
                 Either::Left((Err(Errno::AGAIN), _)) => {
-                    match select(self.volume.transport.sleep(POLL_INTERVAL), &mut interrupt).await {
+                    match select(self.transport.sleep(POLL_INTERVAL), &mut interrupt).await {
                         Either::Left(_) => continue,
                         Either::Right(_) => return Err(Errno::INTR),
                     }
@@ -125,7 +125,7 @@ impl PosixLocks<'_> {
             loop {
                 self.cancel_wait(caller, handle, range);
                 if let Either::Left((outcome, _)) =
-                    select(&mut lock, self.volume.transport.sleep(CANCEL_INTERVAL)).await
+                    select(&mut lock, self.transport.sleep(CANCEL_INTERVAL)).await
                 {
                     return outcome.map(drop).map_err(|errno| errno.replace(Errno::AGAIN, Errno::INTR));
                 }
@@ -133,7 +133,7 @@ impl PosixLocks<'_> {
         }
     }
 
-    fn cancel_wait(self, caller: &Caller<'_>, handle: &Handle, range: &LockRange<'_>) {
+    fn cancel_wait(&self, caller: &Caller<'_>, handle: &Handle, range: &LockRange<'_>) {
         let (gfid, fds) = (handle.inode.gfid, handle.fds());
         let name = format!("{INTERRUPT_LOCK}{},{}-{}", range.whence, range.start, range.length);
         let request = |at: usize| {

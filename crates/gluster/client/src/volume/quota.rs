@@ -8,7 +8,7 @@ use gluster_format::iatt::Iatt;
 use gluster_format::quota::{Limit, Usage};
 use gluster_format::{Gfid, ROOT, quota};
 
-use super::Quota;
+use super::Volume;
 use super::entry_ops::is_directory;
 use super::subvolume_inode::dht_caller;
 use crate::brick_set::BrickSet;
@@ -84,20 +84,20 @@ fn merge_set(bricks: Vec<Result<DirectoryQuota>>) -> Result<DirectoryQuota> {
     Ok(DirectoryQuota { usage: merged.usage.map(settled), ..merged })
 }
 
-impl Quota<'_> {
+impl Volume {
     /// A directory's limits, and its usage on the subvolumes that reply. Takes no lock and repairs nothing,
     /// because the brick that asks may be holding up a locked operation.
     /// Fails with ENOENT or ESTALE if the directory does not exist; ENOTCONN if no brick replies.
-    pub async fn directory(self, gfid: Gfid) -> Result<DirectoryQuota> {
+    pub async fn directory_quota(&self, gfid: Gfid) -> Result<DirectoryQuota> {
         merge_all(join_all((0..self.subvolumes.len()).map(|at| self.subvolume_quota(at, gfid))).await, total)
     }
 
-    async fn brick_quotas(self, at: usize, gfid: Gfid) -> Vec<Result<DirectoryQuota>> {
+    async fn brick_quotas(&self, at: usize, gfid: Gfid) -> Vec<Result<DirectoryQuota>> {
         let bricks = self.subvolumes[at].brick_numbers();
         join_all(bricks.into_iter().map(|brick| self.brick_quota(brick, gfid))).await
     }
 
-    async fn subvolume_quota(self, at: usize, gfid: Gfid) -> Result<DirectoryQuota> {
+    async fn subvolume_quota(&self, at: usize, gfid: Gfid) -> Result<DirectoryQuota> {
         let mut bricks = self.brick_quotas(at, gfid).await;
         if self.subvolumes[at].hides_bricks() {
             let found = merge_set(bricks)?;
@@ -108,7 +108,7 @@ impl Quota<'_> {
         if !bricks.iter().flatten().any(|it| is_directory(&it.attributes)) {
             return merge_set(bricks);
         }
-        let found = self.volume.inode_on(at, gfid).lookup().await;
+        let found = self.inode_on(at, gfid).lookup().await;
         // A replica that has missed deletions still counts the deleted files.
         let current = found.map_or(BrickSet::NONE, |found| found.readable.data);
         if current.iter().any(|replica| bricks[replica].is_ok()) {
@@ -117,11 +117,11 @@ impl Quota<'_> {
         merge_set(bricks)
     }
 
-    pub(super) async fn brick_quota(self, brick: usize, gfid: Gfid) -> Result<DirectoryQuota> {
+    pub(super) async fn brick_quota(&self, brick: usize, gfid: Gfid) -> Result<DirectoryQuota> {
         let names = quota::PUBLIC.iter().chain(&[quota::PARENTS]);
         let xdata = names.map(|name| (name.as_bytes(), Value::Uint(1))).collect();
         let request = Request::Lookup(Lookup { gfid, xdata, ..Lookup::default() });
-        let answer = HealerClient::new(&self.volume.transport, brick).call(request).await?;
+        let answer = HealerClient::new(&self.transport, brick).call(request).await?;
         let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
         let value = |name: &str| reply.xdata.get(name).and_then(Value::as_bytes);
         let damaged = |why| {
@@ -138,32 +138,30 @@ impl Quota<'_> {
         })
     }
 
-    /// The path of a directory that [`Self::directory`] has found.
-    pub async fn path(self, directory: &DirectoryQuota) -> Vec<u8> {
-        HealerClient::new(&self.volume.transport, directory.brick).path(directory.attributes.gfid).await
+    /// The path of a directory that [`Self::directory_quota`] has found.
+    pub async fn quota_path(&self, directory: &DirectoryQuota) -> Vec<u8> {
+        HealerClient::new(&self.transport, directory.brick).path(directory.attributes.gfid).await
     }
 
     /// Whether every connected brick has loaded a volfile with quota, and so stores limits under the right names.
-    pub async fn is_counted(self) -> bool {
+    pub async fn is_counted(&self) -> bool {
         let bricks = (0..self.subvolumes.len()).flat_map(|at| self.subvolumes[at].brick_numbers());
         let roots = join_all(bricks.map(|brick| self.brick_quota(brick, ROOT))).await;
         roots.iter().flatten().all(|root| root.usage.is_some())
     }
 
-    pub(crate) async fn is_counted_on(self, at: usize) -> bool {
+    pub(crate) async fn is_counted_on(&self, at: usize) -> bool {
         self.brick_quotas(at, ROOT).await.iter().flatten().any(|root| root.usage.is_some())
     }
 
     /// Resolves a directory's path, without symbolic links, and creates it on subvolumes that lack it.
-    pub async fn directory_at(self, path: &[u8]) -> Result<Gfid> {
-        let mut inodes = vec![self.volume.root(&dht_caller()).await?.0];
+    pub async fn directory_quota_at(&self, path: &[u8]) -> Result<Gfid> {
+        let mut inodes = vec![self.root(&dht_caller()).await?.0];
         for name in path.split(|byte| *byte == b'/') {
             match (name, &inodes[..]) {
                 (b"" | b".", _) | (b"..", [_]) | (_, []) => {}
                 (b"..", _) => drop(inodes.pop()),
-                (_, [.., parent]) => {
-                    inodes.push(self.volume.resolver().lookup(&dht_caller(), parent, name).await?.0)
-                }
+                (_, [.., parent]) => inodes.push(self.lookup(&dht_caller(), parent, name).await?.0),
             }
         }
         inodes.pop().filter(|inode| inode.is_directory()).map(|inode| inode.gfid).ok_or(Errno::NOTDIR)
@@ -172,13 +170,13 @@ impl Quota<'_> {
     /// Stores a directory's limit in the xattr `name` on every subvolume, or removes it.
     /// Fails with ENODATA if there is no limit to remove; ENOTCONN if a subvolume is down, which would keep the old
     /// limit.
-    pub async fn set_limit(self, gfid: Gfid, name: &str, limit: Option<Limit>) -> Result<()> {
+    pub async fn set_quota_limit(&self, gfid: Gfid, name: &str, limit: Option<Limit>) -> Result<()> {
         ensure(self.subvolumes.iter().all(|subvolume| subvolume.is_connected()), Errno::NOTCONN)?;
         let mut outcome = Err(if limit.is_some() { Errno::NOENT } else { Errno::NODATA });
         for at in 0..self.subvolumes.len() {
             let changed = match limit {
-                Some(limit) => self.volume.inode_on(at, gfid).set_xattr(name, &limit.encode()).await,
-                None => self.volume.inode_on(at, gfid).remove_xattr(name).await,
+                Some(limit) => self.inode_on(at, gfid).set_xattr(name, &limit.encode()).await,
+                None => self.inode_on(at, gfid).remove_xattr(name).await,
             };
             // A subvolume that lacks the directory gets the limit when the directory is healed.
             if changed != Err(Errno::NODATA) && optional(changed)?.is_some() {
@@ -189,12 +187,12 @@ impl Quota<'_> {
     }
 
     /// Copies the root's limits to a new subvolume. Other directories get theirs when they are created there.
-    pub(super) async fn heal_root_limits(self) -> Result<()> {
-        let whole = self.directory(ROOT).await?;
+    pub(super) async fn heal_root_limits(&self) -> Result<()> {
+        let whole = self.directory_quota(ROOT).await?;
         for (name, limit) in LIMITS.into_iter().filter_map(|name| Some((name, whole.limit(name)?))) {
             for at in 0..self.subvolumes.len() {
                 if self.subvolume_quota(at, ROOT).await?.limit(name).is_none() {
-                    self.volume.inode_on(at, ROOT).set_xattr(name, &limit.encode()).await?;
+                    self.inode_on(at, ROOT).set_xattr(name, &limit.encode()).await?;
                 }
             }
         }

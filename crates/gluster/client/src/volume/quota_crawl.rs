@@ -8,7 +8,7 @@ use gluster_format::fop::{Request, SetXattr};
 use gluster_format::quota::CLEANUP;
 use gluster_format::{Gfid, ROOT};
 
-use super::Quota;
+use super::Volume;
 use super::entry_ops::is_directory;
 use crate::errno::optional;
 use crate::healer_client::HealerClient;
@@ -38,23 +38,23 @@ impl QuotaCrawl {
     }
 }
 
-impl Quota<'_> {
+impl Volume {
     /// Crawls the brick with this transport number. Returns how many inodes it has visited.
     /// Fails with EAGAIN if the brick does not count yet, or the brick's error. The crawl can be repeated.
-    pub async fn crawl(self, number: usize, crawl: QuotaCrawl) -> Result<u64> {
+    pub async fn crawl_quota(&self, number: usize, crawl: QuotaCrawl) -> Result<u64> {
         let is_counting = async || Ok::<bool, Errno>(self.brick_quota(number, ROOT).await?.usage.is_some());
         for _ in 0..RELOAD_POLLS {
             if is_counting().await? == (crawl == QuotaCrawl::Count) {
                 break;
             }
-            let _ = self.volume.transport.sleep(RELOAD_POLL).await;
+            let _ = self.transport.sleep(RELOAD_POLL).await;
         }
         // A cleanup goes ahead either way: if quota is on again, the brick spares the current xattrs.
         if crawl == QuotaCrawl::Count && !is_counting().await? {
             return Err(Errno::AGAIN);
         }
         let healed = if crawl == QuotaCrawl::Count { self.heal_root_limits().await } else { Ok(()) };
-        let brick = HealerClient::new(&self.volume.transport, number);
+        let brick = HealerClient::new(&self.transport, number);
         crawl.visit(&brick, ROOT).await?;
         let (mut directories, mut visited): (Vec<Gfid>, u64) = (vec![ROOT], 1);
         while let Some(parent) = directories.pop() {

@@ -6,7 +6,7 @@ use gluster_format::Gfid;
 use gluster_format::fop::{Read, ReadLink, ReadReply, Request, Seek, SeekOffset, Target};
 use gluster_format::rpc::Caller;
 
-use super::FileReader;
+use super::Volume;
 use crate::replicate::TransactionType;
 use crate::{Handle, Inode, Result};
 
@@ -43,16 +43,16 @@ impl ReadBytes {
     }
 }
 
-impl FileReader<'_> {
-    pub async fn read(
-        self,
+impl Volume {
+    pub(crate) async fn read(
+        &self,
         caller: &Caller<'_>,
         (inode, handle): DataTarget<'_>,
         offset: u64,
         size: u32,
     ) -> Result<ReadBytes> {
         let read = async |at: usize| {
-            let fds = self.volume.descriptors().fds_on(at, handle).await?;
+            let fds = self.fds_on(at, handle).await?;
             let request = |member: usize| {
                 Request::Read(Read { gfid: inode.gfid, fd: fds[member], offset, size, ..Read::default() })
             };
@@ -63,18 +63,18 @@ impl FileReader<'_> {
             let (length, seen) = (payload.len().min(reply.size.min(size) as usize), reply.attributes);
             Ok((ReadBytes { buffer: answer.record, start, length, other_inodes: Vec::new() }, Some(seen)))
         };
-        self.volume.migrations().follow(inode, read).await
+        self.at_current_location(inode, read).await
     }
 
-    pub async fn seek(
-        self,
+    pub(crate) async fn seek(
+        &self,
         caller: &Caller<'_>,
         (inode, handle): DataTarget<'_>,
         offset: u64,
         finds_hole: bool,
     ) -> Result<u64> {
         let seek = async |at: usize| {
-            let fds = self.volume.descriptors().fds_on(at, handle).await?;
+            let fds = self.fds_on(at, handle).await?;
             let request = |member: usize| {
                 let (gfid, fd, what) = (inode.gfid, fds[member], finds_hole.into());
                 Request::Seek(Seek { gfid, fd, offset, what, ..Seek::default() })
@@ -83,15 +83,15 @@ impl FileReader<'_> {
                 self.subvolumes[fds.subvolume].read(inode, caller, TransactionType::Data, request).await?;
             Ok((answer.body::<SeekOffset>()?.offset, None))
         };
-        self.volume.migrations().follow(inode, seek).await
+        self.at_current_location(inode, seek).await
     }
 
-    pub async fn read_link(self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>> {
+    pub(crate) async fn read_link(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>> {
         let request = |_| Request::ReadLink(ReadLink { gfid: inode.gfid, size: 4096, ..ReadLink::default() });
         let read = async |at: usize| {
             let answer = self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await?;
             Ok((answer.body::<Target<'_>>()?.path.into_owned(), None))
         };
-        self.volume.migrations().follow(inode, read).await
+        self.at_current_location(inode, read).await
     }
 }

@@ -7,26 +7,27 @@ use gluster_format::ROOT;
 use gluster_format::fop::RmDir;
 use gluster_format::rpc::Caller;
 
+use super::Volume;
 use super::lookup::is_complete;
-use super::{CTIME, PARENT_TIMES, Remover};
+use super::{CTIME, PARENT_TIMES};
 use crate::errno::{ensure, optional};
 use crate::healer_client::HealerClient;
 use crate::replicate::Loc;
 use crate::{Errno, Inode, Result};
 
-impl Remover<'_> {
+impl Volume {
     /// Only root may do this, because it skips the permission checks on the contents.
-    pub async fn remove_tree(self, caller: &Caller<'_>, directory: &Inode) -> Result<()> {
+    pub(crate) async fn remove_tree(&self, caller: &Caller<'_>, directory: &Inode) -> Result<()> {
         ensure(directory.is_directory(), Errno::OPNOTSUPP)?;
         if caller.uid != 0 || directory.gfid == ROOT {
             return Err(Errno::PERM);
         }
         let (parent, name) = self.name_of(caller, directory).await?;
-        let caller = &self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
-        let entry = self.volume.entry(caller, &parent, &name).await?;
+        let caller = &self.with_timestamp(caller, CTIME | PARENT_TIMES);
+        let entry = self.entry(caller, &parent, &name).await?;
         let remove = async {
-            self.volume.resolver().confirm_layout(&entry).await?;
-            let found = self.volume.lookup_on_all(caller, Loc::Name(parent.gfid, &name)).await;
+            self.confirm_layout(&entry).await?;
+            let found = self.lookup_on_all(caller, Loc::Name(parent.gfid, &name)).await;
             ensure(is_complete(&found), Errno::NOTCONN)?;
             if found.iter().flatten().any(|found| found.attributes.gfid != directory.gfid) {
                 return Err(Errno::STALE);
@@ -37,16 +38,16 @@ impl Remover<'_> {
             }
             Ok(())
         };
-        self.volume.namespace().with_name(entry.hashed, (parent.gfid, &name), remove).await
+        self.namespace().with_name(entry.hashed, (parent.gfid, &name), remove).await
     }
 
     /// A directory's parent and name, from the first brick whose path for it is current.
-    async fn name_of(self, caller: &Caller<'_>, directory: &Inode) -> Result<(Arc<Inode>, Vec<u8>)> {
+    async fn name_of(&self, caller: &Caller<'_>, directory: &Inode) -> Result<(Arc<Inode>, Vec<u8>)> {
         for number in self.subvolumes[directory.subvolume()].brick_numbers() {
-            let path = HealerClient::new(&self.volume.transport, number).path(directory.gfid).await;
-            let mut inode = self.volume.root(caller).await?.0;
+            let path = HealerClient::new(&self.transport, number).path(directory.gfid).await;
+            let mut inode = self.root(caller).await?.0;
             for name in path.split(|byte| *byte == b'/').skip(1).filter(|name| !name.is_empty()) {
-                let found = optional(self.volume.resolver().lookup(caller, &inode, name).await)?;
+                let found = optional(self.lookup(caller, &inode, name).await)?;
                 let Some((child, _)) = found else { break };
                 if child.gfid == directory.gfid {
                     return Ok((inode, name.to_vec()));

@@ -9,7 +9,7 @@ use gluster_format::fop::{
 use gluster_format::open_flags::CREATION_FLAGS;
 use gluster_format::rpc::Caller;
 
-use super::Descriptors;
+use super::Volume;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle};
 use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata};
@@ -25,13 +25,13 @@ pub(super) enum Occasion {
     BrickChange,
 }
 
-impl Descriptors<'_> {
+impl Volume {
     /// Reopens all open files on the bricks that have reconnected.
-    pub async fn reopen(self) {
-        for subvolume in self.subvolumes {
+    pub async fn reopen_files(&self) {
+        for subvolume in &self.subvolumes {
             subvolume.reopen_hidden().await;
         }
-        for handle in self.volume.inodes.handles() {
+        for handle in self.inodes.handles() {
             // An error is reported at the handle's next use.
             let _ = self.current_fds(&handle).await;
         }
@@ -39,12 +39,11 @@ impl Descriptors<'_> {
 
     /// Moves a file's descriptors after a brick has announced its migration. An idle program would otherwise lose the
     /// file if it is removed. An error is reported at a handle's next use.
-    pub async fn follow_migration(self, gfid: Gfid) {
-        let Some(inode) = self.volume.inodes.find(&gfid).filter(|inode| self.volume.can_migrate(inode))
-        else {
+    pub async fn follow_migration(&self, gfid: Gfid) {
+        let Some(inode) = self.inodes.find(&gfid).filter(|inode| self.can_migrate(inode)) else {
             return;
         };
-        if self.volume.resolver().find_file(gfid).await.is_ok() {
+        if self.find_file(gfid).await.is_ok() {
             for handle in inode.handles() {
                 let _ = self.current_fds(&handle).await;
             }
@@ -54,8 +53,8 @@ impl Descriptors<'_> {
     /// The current descriptors of an open file. Reopens it first if a brick has reconnected or the file has
     /// migrated.
     /// Fails with EBADFD if a POSIX lock held through the handle has been lost, and with ESTALE after a restore.
-    pub(super) async fn current_fds(self, handle: &Handle) -> Result<Fds> {
-        let is_outdated = handle.connected().epoch != self.volume.transport.epoch();
+    pub(super) async fn current_fds(&self, handle: &Handle) -> Result<Fds> {
+        let is_outdated = handle.connected().epoch != self.transport.epoch();
         if is_outdated || handle.fds().subvolume != handle.inode.subvolume() || handle.is_reopen_due() {
             Box::pin(self.reopen_handle(handle, Occasion::Recovery)).await;
         }
@@ -64,7 +63,7 @@ impl Descriptors<'_> {
 
     /// Takes a file's POSIX locks again if a brick has reconnected, for I/O that does not use its descriptors.
     /// Fails with EBADFD if one has been lost.
-    pub(crate) async fn check_locks(self, handle: &Handle) -> Result<()> {
+    pub(crate) async fn check_locks(&self, handle: &Handle) -> Result<()> {
         if handle.locks().is_empty() && handle.failure().is_none() {
             return Ok(());
         }
@@ -73,7 +72,7 @@ impl Descriptors<'_> {
     }
 
     /// Opens a file, and takes its POSIX locks, on the connected bricks that do not have it open.
-    pub(super) async fn reopen_handle(self, handle: &Handle, occasion: Occasion) {
+    pub(super) async fn reopen_handle(&self, handle: &Handle, occasion: Occasion) {
         let _guard = handle.reopen_lock.lock().await;
         if handle.is_closed() {
             return;
@@ -141,7 +140,7 @@ impl Descriptors<'_> {
 
     /// Takes a lock on `bricks`. Returns those on which another owner has it.
     async fn retake_lock(
-        self,
+        &self,
         subvolume: &Subvolume,
         (handle, fds): (&Handle, &[i64]),
         mut bricks: BrickSet,
@@ -157,15 +156,15 @@ impl Descriptors<'_> {
             if bricks.is_empty() {
                 break;
             }
-            let _ = self.volume.transport.sleep(RETAKE_PAUSE).await;
+            let _ = self.transport.sleep(RETAKE_PAUSE).await;
         }
         bricks
     }
 
-    pub(super) async fn fds_on(self, at: usize, handle: Option<&Handle>) -> Result<Fds> {
+    pub(super) async fn fds_on(&self, at: usize, handle: Option<&Handle>) -> Result<Fds> {
         match handle {
             Some(handle) => self.current_fds(handle).await,
-            None => Ok(self.volume.anonymous_fds(at)),
+            None => Ok(self.anonymous_fds(at)),
         }
     }
 }
@@ -196,13 +195,13 @@ async fn open_again(
         || !subvolume.has_quorum(BrickSet::first(subvolume.member_count()).difference(absent));
     let replicas = subvolume.replicas().filter(|set| !absent.is_empty() && set.replica_count() > 1);
     let Some(set) = replicas.filter(|_| is_urgent) else { return replies };
-    let is_filled = set.names().fill_path(open.gfid, Absence::OfOpenFile).await;
+    let is_filled = set.fill_path(open.gfid, Absence::OfOpenFile).await;
     // The caller would take a descriptor of a later connection for lost, and never release it.
     let absent = absent.intersection(connections.still_connected());
     if is_filled {
         replies.extend(open_on(absent).await);
     } else if occasion == Occasion::BrickChange {
-        replies.extend(set.names().open_nameless(&open, absent).await);
+        replies.extend(set.open_nameless(&open, absent).await);
     }
     replies
 }

@@ -7,23 +7,24 @@ use gluster_format::fop::{Request, RmDir};
 use gluster_format::lease::FLUSH_ON_REUSE_KEY;
 use gluster_format::rpc::Caller;
 
+use super::Volume;
 use super::entry_ops::is_directory;
 use super::lookup::{ATTEMPTS_MAX, is_complete};
 use super::subvolume_inode::dht_caller;
-use super::{CTIME, PARENT_TIMES, Remover};
+use super::{CTIME, PARENT_TIMES};
 use crate::errno::{ensure, optional};
 use crate::replicate::{Lock, LookupResult};
 use crate::{Errno, Inode, Result};
 
-impl Remover<'_> {
+impl Volume {
     /// Removes the copy on the hashed subvolume last.
-    pub async fn rmdir(self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
+    pub(crate) async fn rmdir(&self, caller: &Caller<'_>, parent: &Inode, name: &[u8]) -> Result<()> {
         self.rmdir_if(caller, parent, name, None).await
     }
 
     /// Like [`Self::rmdir`], but fails with ENOENT if the name belongs to another directory than `expected`.
-    pub async fn rmdir_if(
-        self,
+    pub(crate) async fn rmdir_if(
+        &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
@@ -32,7 +33,7 @@ impl Remover<'_> {
         for _ in 0..ATTEMPTS_MAX {
             match self.try_rmdir(caller, parent, name, expected).await {
                 Err(Errno::AGAIN) => {
-                    Box::pin(self.volume.directories().lookup_gfid(caller, parent.gfid)).await?;
+                    Box::pin(self.lookup_directory_gfid(caller, parent.gfid)).await?;
                 }
                 done => return done,
             }
@@ -42,40 +43,40 @@ impl Remover<'_> {
 
     /// One attempt at an rmdir. Fails with EAGAIN if the name or the parent's layout has changed.
     async fn try_rmdir(
-        self,
+        &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
         expected: Option<Gfid>,
     ) -> Result<()> {
-        let caller = &self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
-        let (directory, _) = self.volume.resolver().lookup(caller, parent, name).await?;
+        let caller = &self.with_timestamp(caller, CTIME | PARENT_TIMES);
+        let (directory, _) = self.lookup(caller, parent, name).await?;
         ensure(expected.is_none_or(|gfid| gfid == directory.gfid), Errno::NOENT)?;
         ensure(directory.is_directory(), Errno::NOTDIR)?;
-        self.volume.lister().remove_stale_link_files(caller, &directory).await?;
-        for (at, set) in self.volume.replica_sets().enumerate() {
+        self.remove_stale_link_files(caller, &directory).await?;
+        for (at, set) in self.replica_sets().enumerate() {
             if directory.readable(at).is_some_and(|known| known.data.len() < set.replica_count()) {
-                optional(Box::pin(set.names().check_removable(directory.gfid)).await)?;
+                optional(Box::pin(set.check_removable(directory.gfid)).await)?;
             }
         }
-        let entry = self.volume.entry(caller, parent, name).await?;
+        let entry = self.entry(caller, parent, name).await?;
         let hashed = entry.hashed;
-        let held = self.volume.namespace().protect(hashed, parent.gfid, name).await?;
+        let held = self.namespace().protect(hashed, parent.gfid, name).await?;
         let remove = async {
-            self.volume.resolver().confirm_layout(&entry).await?;
+            self.confirm_layout(&entry).await?;
             self.rmdir_except_hashed(caller, (parent.gfid, name), &directory, hashed).await?;
             // Without the lock, another client may be recreating the other copies from this one.
             ensure(self.subvolumes[hashed].still_holds(&held), Errno::NOTCONN)?;
             self.rmdir_at(caller, hashed, parent.gfid, name, directory.gfid).await
         };
         let removed = remove.await;
-        let removed = self.volume.namespace().release(vec![(hashed, held)], removed);
+        let removed = self.namespace().release(vec![(hashed, held)], removed);
         if removed.is_ok() {
             directory.note_unlink(1);
-        } else if self.volume.is_distributed() {
+        } else if self.is_distributed() {
             // An entry was created meanwhile. This lookup, or a later one, recreates the directory where it
             // was already removed.
-            let _ = Box::pin(self.volume.resolver().lookup(caller, parent, name)).await;
+            let _ = Box::pin(self.lookup(caller, parent, name)).await;
         }
         removed
     }
@@ -83,40 +84,39 @@ impl Remover<'_> {
     /// Removes a directory from every subvolume except `last`, its hashed one. The caller holds the namespace
     /// lock.
     pub(super) async fn rmdir_except_hashed(
-        self,
+        &self,
         caller: &Caller<'_>,
         (parent, name): (Gfid, &[u8]),
         directory: &Inode,
         last: usize,
     ) -> Result<()> {
         // The removal locks `directory` against new entries, and no other that has taken its name.
-        ensure(self.volume.inode_on(last, directory.gfid).has_name(parent, name).await?, Errno::AGAIN)?;
-        if !self.volume.is_distributed() {
+        ensure(self.inode_on(last, directory.gfid).has_name(parent, name).await?, Errno::AGAIN)?;
+        if !self.is_distributed() {
             return Ok(());
         }
         // Flush first: a power failure may bring back one copy after the name has been reused, and only an
         // empty copy can be discarded.
-        if !self.subvolumes.iter().all(|it| it.replicas().is_some_and(|set| set.leases().flushes_on_reuse()))
-        {
-            Box::pin(self.volume.directories().flush(directory.gfid)).await?;
+        if !self.subvolumes.iter().all(|it| it.replicas().is_some_and(|set| set.flushes_on_reuse())) {
+            Box::pin(self.flush_directory(directory.gfid)).await?;
         }
         let others = (0..self.subvolumes.len()).filter(|at| *at != last);
         let remove = async |at: usize| {
             if self.subvolumes[at].has_member_down() {
                 // This fails if only the absent brick can tell whether the directory has been renamed.
-                Box::pin(self.volume.inode_on(at, directory.gfid).has_name(parent, name)).await?;
+                Box::pin(self.inode_on(at, directory.gfid).has_name(parent, name)).await?;
             }
             if optional(self.rmdir_at(caller, at, parent, name, directory.gfid).await)?.is_some() {
                 return Ok(());
             }
             // One replica's ENOENT can hide that the others refused, or are disconnected and still have the
             // directory.
-            let epoch = self.volume.transport.epoch();
-            Box::pin(self.volume.resolver().blame_disconnected_bricks(parent, name)).await?;
-            if self.volume.inode_on(at, directory.gfid).has_name(parent, name).await? {
+            let epoch = self.transport.epoch();
+            Box::pin(self.blame_disconnected_bricks(parent, name)).await?;
+            if self.inode_on(at, directory.gfid).has_name(parent, name).await? {
                 return Err(Errno::NOTEMPTY);
             }
-            ensure(self.volume.transport.epoch() == epoch, Errno::NOTCONN)
+            ensure(self.transport.epoch() == epoch, Errno::NOTCONN)
         };
         join_all(others.map(&remove)).await.into_iter().collect()
     }
@@ -125,7 +125,7 @@ impl Remover<'_> {
     /// among them. Such a directory is left when a power failure undoes its removal or a mkdir fails halfway.
     /// Fails with EIO if there is none. The caller holds the namespace lock.
     pub(super) async fn remove_conflicting_directory(
-        self,
+        &self,
         (parent, name): (Gfid, &[u8]),
         found: &[Result<LookupResult>],
     ) -> Result<()> {
@@ -139,12 +139,12 @@ impl Remover<'_> {
             (found.range.is_some(), found.attributes.ctime, found.attributes.ctime_nsec)
         });
         for (at, rival) in rivals {
-            let directory = self.volume.register_inode(at, rival);
+            let directory = self.register_inode(at, rival);
             let own =
                 || copies().filter(|(_, found)| found.attributes.gfid == directory.gfid).map(|(at, _)| at);
             let mut is_empty = true;
             for at in own() {
-                let Some(is_so) = optional(self.volume.lister().is_empty_on(at, &directory).await)? else {
+                let Some(is_so) = optional(self.is_empty_on(at, &directory).await)? else {
                     return Ok(());
                 };
                 is_empty &= is_so;
@@ -160,7 +160,7 @@ impl Remover<'_> {
     }
 
     pub(super) async fn rmdir_at(
-        self,
+        &self,
         caller: &Caller<'_>,
         at: usize,
         parent: Gfid,
@@ -168,14 +168,14 @@ impl Remover<'_> {
         gfid: Gfid,
     ) -> Result<()> {
         let mut request = RmDir { parent, name: name.into(), ..RmDir::default() };
-        if self.volume.is_distributed() && self.subvolumes[at].has_leases() {
+        if self.is_distributed() && self.subvolumes[at].has_leases() {
             request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
         }
         self.send_rmdir(caller, at, request, gfid).await
     }
 
     pub(super) async fn send_rmdir(
-        self,
+        &self,
         caller: &Caller<'_>,
         at: usize,
         mut request: RmDir<'_>,
@@ -184,7 +184,7 @@ impl Remover<'_> {
         self.subvolumes[at].name_removed_directory(&mut request.xdata, gfid);
         let (parent, name) = (request.parent, &request.name);
         let domain = self.subvolumes[at].name();
-        let mut change = self.volume.entry_transaction(at, parent, name);
+        let mut change = self.entry_transaction(at, parent, name);
         // Also lock all entries of the directory itself. All clients lock in gfid order.
         let inside = Lock::Entry { domain, directory: gfid, name: &[] };
         change.locks.insert(usize::from(gfid > parent), inside);

@@ -37,8 +37,8 @@ pub enum FileName<'a> {
 impl FileName<'_> {
     async fn identify(self, on: &Replicate) -> Result<(Gfid, u32)> {
         match self {
-            Self::Path(path) => on.split_brain().identify_path(path).await,
-            Self::Gfid(gfid) => on.split_brain().identify(Loc::Inode(gfid)).await,
+            Self::Path(path) => on.identify_path(path).await,
+            Self::Gfid(gfid) => on.identify(Loc::Inode(gfid)).await,
         }
     }
 }
@@ -63,7 +63,7 @@ async fn winner_of(
 ) -> Result<Gfid, ResolveError> {
     let mut choices = Vec::new();
     for (subvolume, directory) in disputes {
-        choices.push(subvolume.split_brain().winner_of(*directory, name, by).await);
+        choices.push(subvolume.winner_of(*directory, name, by).await);
     }
     if let Some(latest) = choices.iter().flatten().max_by_key(|choice| (choice.mtime, choice.mtime_nsec)) {
         return Ok(latest.gfid);
@@ -107,7 +107,7 @@ impl<'v> SplitBrainAdmin<'v> {
         let mut outcomes = Vec::new();
         for subvolume in self.replica_sets() {
             if let Ok((gfid, _)) = file.identify(subvolume).await {
-                outcomes.push(subvolume.split_brain().resolve(gfid, by).await);
+                outcomes.push(subvolume.resolve_split_brain(gfid, by).await);
             }
         }
         combined(outcomes)
@@ -117,7 +117,7 @@ impl<'v> SplitBrainAdmin<'v> {
     pub async fn sharded_gfid(self, file: FileName<'_>) -> Option<Gfid> {
         for subvolume in self.replica_sets() {
             if let Ok((gfid, _)) = file.identify(subvolume).await
-                && subvolume.split_brain().is_sharded(gfid).await
+                && subvolume.is_sharded(gfid).await
             {
                 return Some(gfid);
             }
@@ -130,9 +130,7 @@ impl<'v> SplitBrainAdmin<'v> {
         let mut names = BTreeSet::new();
         for subvolume in self.replica_sets() {
             if let Ok((gfid, _)) = directory.identify(subvolume).await {
-                names.extend(
-                    subvolume.split_brain().disputed_names(gfid, NAMES_SHOWN_MAX).await.unwrap_or_default(),
-                );
+                names.extend(subvolume.disputed_names(gfid, NAMES_SHOWN_MAX).await.unwrap_or_default());
             }
         }
         names
@@ -151,7 +149,7 @@ impl<'v> SplitBrainAdmin<'v> {
         let Some(&(_, directory)) = disputes.first() else { return Err(ResolveError::NotSplit) };
         let mut directories = BTreeMap::new();
         for subvolume in self.replica_sets() {
-            for found in subvolume.split_brain().directories_named(directory, name).await? {
+            for found in subvolume.directories_named(directory, name).await? {
                 directories.insert(found.gfid, found);
             }
         }
@@ -164,7 +162,7 @@ impl<'v> SplitBrainAdmin<'v> {
             }
         }
         for (subvolume, directory) in self.disputes(parent, name).await {
-            outcomes.push(subvolume.split_brain().resolve_name(directory, name, by).await);
+            outcomes.push(subvolume.resolve_name(directory, name, by).await);
         }
         combined(outcomes)
     }
@@ -173,8 +171,8 @@ impl<'v> SplitBrainAdmin<'v> {
     async fn disputes(self, parent: &[u8], name: &[u8]) -> Vec<(&'v Arc<Replicate>, Gfid)> {
         let mut disputes = Vec::new();
         for subvolume in self.replica_sets() {
-            if let Ok((directory, _)) = subvolume.split_brain().identify_path(parent).await
-                && subvolume.split_brain().identify(Loc::Name(directory, name)).await == Err(Errno::IO)
+            if let Ok((directory, _)) = subvolume.identify_path(parent).await
+                && subvolume.identify(Loc::Name(directory, name)).await == Err(Errno::IO)
             {
                 disputes.push((subvolume, directory));
             }
@@ -194,13 +192,12 @@ impl<'v> SplitBrainAdmin<'v> {
         for attributes in losers {
             let kept_name = &kept_name(name, attributes.gfid);
             let loser = LosingDirectory { attributes: &attributes, parent, name, kept_name, winner };
-            let named =
-                join_all(self.replica_sets().map(|set| set.split_brain().has_other_name(loser))).await;
+            let named = join_all(self.replica_sets().map(|set| set.has_other_name(loser))).await;
             if named.contains(&true) {
                 continue;
             }
             for subvolume in self.replica_sets() {
-                subvolume.split_brain().keep(loser).await?;
+                subvolume.keep_directory(loser).await?;
             }
             on_kept(kept_name);
             has_kept = true;
@@ -220,7 +217,7 @@ impl<'v> SplitBrainAdmin<'v> {
         }
         let (mut split, mut choices) = ([false; 2], Vec::new());
         for set in self.replicated_holders(inode) {
-            if let Some((own, bricks)) = set.split_brain().status(inode.gfid).await? {
+            if let Some((own, bricks)) = set.split_brain_status(inode.gfid).await? {
                 split = [split[0] || own[0], split[1] || own[1]];
                 choices.extend_from_slice(bricks);
             }
@@ -241,15 +238,15 @@ impl<'v> SplitBrainAdmin<'v> {
         if name == CHOICE_TIMEOUT {
             let minutes: u32 = String::from_utf8_lossy(value).parse().map_err(|_| Errno::INVAL)?;
             for set in self.replica_sets() {
-                set.split_brain().set_choice_timeout(Duration::from_secs(60) * minutes);
+                set.set_split_brain_choice_timeout(Duration::from_secs(60) * minutes);
             }
             return Ok(());
         }
         let mut outcome = Err(Errno::INVAL);
         for set in self.replicated_holders(inode) {
             let done = match name {
-                CHOICE => set.split_brain().set_choice(inode.gfid, value).await,
-                _ => set.split_brain().finalize(inode.gfid, value).await,
+                CHOICE => set.set_split_brain_choice(inode.gfid, value).await,
+                _ => set.finalize_split_brain(inode.gfid, value).await,
             };
             outcome = if done == Err(Errno::INVAL) { outcome } else { outcome.or(done) };
         }

@@ -177,7 +177,7 @@ impl<'a> SubvolumeInode<'a> {
         let answer = self.call(member, &[], request).await?.into_best(member)?;
         let mut xattrs = to_xattrs(&answer.body::<Values<'_>>()?.values);
         xattrs.retain(|key, _| {
-            !self.volume.metadata().is_internal_xattr(key)
+            !self.volume.is_internal_xattr(key)
                 || key == brick::MDATA.as_bytes()
                 || key == SELINUX_LABEL.as_bytes()
                 || LIMITS.iter().any(|limit| key == limit.as_bytes())
@@ -194,7 +194,7 @@ impl<'a> SubvolumeInode<'a> {
         }
         for member in current.iter() {
             let present = self.xattrs_on(member).await?;
-            let is_internal = |key: &[u8]| self.volume.metadata().is_internal_xattr(key);
+            let is_internal = |key: &[u8]| self.volume.is_internal_xattr(key);
             for key in present.keys().filter(|key| !wanted.contains_key(*key) && !is_internal(key)) {
                 self.remove_xattrs(&[key]).await?;
             }

@@ -10,9 +10,10 @@ use gluster_format::fop::{LockCommand, LockRange, PrePost, Read, ReadReply, Requ
 use gluster_format::open_flags::{CREATION_FLAGS, OpenFlags};
 use gluster_format::rpc::Caller;
 
+use super::Volume;
 use super::entry_ops::is_directory;
 use super::rename::HashedEntry;
-use super::{CTIME, MTIME, PARENT_TIMES, Takeover};
+use super::{CTIME, MTIME, PARENT_TIMES};
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::healer_client::rename_request;
@@ -30,27 +31,27 @@ const RECLAIM_PAUSE: Duration = Duration::from_millis(20);
 const APPENDED_BYTES_MAX: usize = 64 << 20;
 const SEARCH_READ_BYTES: u32 = 1 << 20;
 
-impl Takeover<'_> {
+impl Volume {
     /// If another client has taken one of the `locks`, the handle fails with EBADFD from then on.
-    pub async fn reclaim(
-        self,
+    pub(crate) async fn reclaim_handle(
+        &self,
         inode: Arc<Inode>,
         flags: OpenFlags,
         locks: &[LockRange<'static>],
     ) -> Result<Arc<Handle>> {
-        let (descriptors, flags) = (self.volume.descriptors(), flags & !CREATION_FLAGS);
-        let handle = match descriptors.open(&Caller::default(), Arc::clone(&inode), flags).await {
+        let flags = flags & !CREATION_FLAGS;
+        let handle = match self.open(&Caller::default(), Arc::clone(&inode), flags).await {
             // The volume squashes root, and the user who has opened the file is not known.
             Err(Errno::ACCES) => {
-                let found = self.volume.inode_on(inode.subvolume(), inode.gfid).lookup().await?.attributes;
+                let found = self.inode_on(inode.subvolume(), inode.gfid).lookup().await?.attributes;
                 let owner = Caller { uid: found.uid, gid: found.gid, ..Caller::default() };
-                Box::pin(descriptors.open(&owner, inode, flags)).await?
+                Box::pin(self.open(&owner, inode, flags)).await?
             }
             opened => opened?,
         };
         let mut outcome = Ok(());
         if handle.inode.is_unlinked() {
-            outcome = descriptors.keep_open(&handle.opener, &handle.inode).await;
+            outcome = self.keep_open(&handle.opener, &handle.inode).await;
         }
         for range in locks {
             if outcome.is_ok() {
@@ -61,18 +62,18 @@ impl Takeover<'_> {
             Ok(()) => {}
             Err(Errno::AGAIN) => handle.lose_locks(),
             Err(errno) => {
-                self.volume.descriptors().release(&handle).await;
+                self.release(&handle).await;
                 return Err(errno);
             }
         }
         Ok(handle)
     }
 
-    async fn reclaim_lock(self, handle: &Handle, range: &LockRange<'static>) -> Result<()> {
+    async fn reclaim_lock(&self, handle: &Handle, range: &LockRange<'static>) -> Result<()> {
         let owner = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
         for _ in 0..RECLAIM_ATTEMPTS {
-            match self.volume.posix_locks().lock(&owner, handle, LockCommand::Set, range).await {
-                Err(Errno::AGAIN) => drop(self.volume.transport.sleep(RECLAIM_PAUSE).await),
+            match self.posix_lock(&owner, handle, LockCommand::Set, range).await {
+                Err(Errno::AGAIN) => drop(self.transport.sleep(RECLAIM_PAUSE).await),
                 outcome => return outcome.map(drop),
             }
         }
@@ -81,8 +82,8 @@ impl Takeover<'_> {
 
     /// Completes an append that reached only some replicas. Returns false if it reached none. `offset` is the
     /// file size that the writer saw.
-    pub async fn finish_append(self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool> {
-        let fds = self.volume.descriptors().current_fds(handle).await?;
+    pub(crate) async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool> {
+        let fds = self.current_fds(handle).await?;
         let (gfid, subvolume) = (handle.inode.gfid, &self.subvolumes[fds.subvolume]);
         let sources = subvolume.readable(&handle.inode).await?.data;
         let mut reached = BrickSet::NONE;
@@ -97,12 +98,12 @@ impl Takeover<'_> {
         let (size, flags, missed) = (bytes.len() as u32, handle.flags, sources.difference(reached));
         let request =
             |at: usize| Request::Write(Write { gfid, fd: fds[at], offset, size, flags, ..Write::default() });
-        let caller = self.volume.with_timestamp(&Caller::default(), CTIME | MTIME);
+        let caller = self.with_timestamp(&Caller::default(), CTIME | MTIME);
         subvolume.call(missed, &caller, bytes, request).await.require(missed).map(|()| true)
     }
 
     async fn has_appended(
-        self,
+        &self,
         (at, member): (usize, usize),
         gfid: Gfid,
         start: u64,
@@ -127,19 +128,18 @@ impl Takeover<'_> {
     }
 
     /// Completes a rename that has taken effect on some subvolume. Returns false if it has on none.
-    pub async fn finish_rename(
-        self,
+    pub(crate) async fn finish_rename(
+        &self,
         (from, old): (&Inode, &[u8]),
         (to, new): (&Inode, &[u8]),
         is_known: impl Fn(&Gfid) -> bool,
     ) -> Result<bool> {
-        let caller = &self.volume.with_timestamp(&Caller::default(), CTIME | PARENT_TIMES);
-        let (old, new) =
-            (self.volume.entry(caller, from, old).await?, self.volume.entry(caller, to, new).await?);
+        let caller = &self.with_timestamp(&Caller::default(), CTIME | PARENT_TIMES);
+        let (old, new) = (self.entry(caller, from, old).await?, self.entry(caller, to, new).await?);
         for subvolume in self.subvolumes.iter().filter(|subvolume| subvolume.member_count() > 1) {
             rename_on_laggards(subvolume, caller, &old, &new).await?;
         }
-        let (old_copies, new_copies) = (self.copies(&old).await?, self.copies(&new).await?);
+        let (old_copies, new_copies) = (self.copies_of_name(&old).await?, self.copies_of_name(&new).await?);
         let is_source =
             |(_, found): &&(usize, LookupResult)| !found.is_link_file() && is_known(&found.attributes.gfid);
         // Once the old name is gone, the new name's hashed subvolume identifies the inode, unless its link
@@ -155,25 +155,25 @@ impl Takeover<'_> {
         if is_directory(&source.attributes) {
             let (from, to) = (old.parent_and_name(), new.parent_and_name());
             for (at, _) in old_copies.iter().filter(is_same) {
-                optional(self.volume.renamer().rename_at(caller, *at, from, to, None, &[]).await)?;
+                optional(self.rename_at(caller, *at, from, to, None, &[]).await)?;
             }
             return Ok(true);
         }
         for (at, _) in new_copies.iter().filter(|copy| !is_same(copy)) {
-            self.volume.remover().unlink_if_present(caller, *at, &new, Dict::default()).await?;
+            self.unlink_if_present(caller, *at, &new, Dict::default()).await?;
         }
         if *has != new.hashed {
-            self.volume.link_files().replace(caller, &new, *has, gfid).await?;
+            self.replace_link_file(caller, &new, *has, gfid).await?;
         }
         for (at, _) in old_copies.iter().filter(is_same) {
-            self.volume.remover().unlink_if_present(caller, *at, &old, Dict::default()).await?;
+            self.unlink_if_present(caller, *at, &old, Dict::default()).await?;
         }
         Ok(true)
     }
 
     /// Looks up a name on each subvolume, without DHT's repairs.
-    async fn copies(self, entry: &HashedEntry<'_>) -> Result<Vec<(usize, LookupResult)>> {
-        let all = self.volume.lookup_on_all(&Caller::default(), Loc::Name(entry.parent, entry.name)).await;
+    async fn copies_of_name(&self, entry: &HashedEntry<'_>) -> Result<Vec<(usize, LookupResult)>> {
+        let all = self.lookup_on_all(&Caller::default(), Loc::Name(entry.parent, entry.name)).await;
         let there = all.into_iter().enumerate().filter_map(|(at, it)| Some((at, optional(it).transpose()?)));
         there.map(|(at, found)| Ok((at, found?))).collect()
     }

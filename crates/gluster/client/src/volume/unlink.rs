@@ -6,46 +6,46 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{Request, Unlink};
 use gluster_format::rpc::Caller;
 
+use super::Volume;
 use super::lookup::ATTEMPTS_MAX;
 use super::rename::HashedEntry;
-use super::{CTIME, Expected, PARENT_TIMES, Remover};
+use super::{CTIME, Expected, PARENT_TIMES};
 use crate::errno::optional;
 use crate::keys::ONLY_LINK_FILE;
 use crate::{Errno, Inode, Result};
 
-impl Remover<'_> {
+impl Volume {
     /// Also removes the link file. Fails with EAGAIN unless the name refers to the `expected` inode.
-    pub async fn unlink(
-        self,
+    pub(crate) async fn unlink(
+        &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &[u8],
         expected: Expected,
     ) -> Result<()> {
         for _ in 0..ATTEMPTS_MAX {
-            let (inode, found) = self.volume.resolver().lookup(caller, parent, name).await?;
+            let (inode, found) = self.lookup(caller, parent, name).await?;
             expected.check(Some(&inode))?;
             if inode.is_directory() {
                 return Err(Errno::ISDIR);
             }
-            let layout = self.volume.layout(caller, parent).await?;
+            let layout = self.layout(caller, parent).await?;
             // Upstream's bricks delay an UNLINK while another client has the inode locked
             // (`pl_inode_remove_prepare`). A rename locks the inode before the name, so unlink must use the
             // same order.
-            let may_wait = self.volume.is_distributed() && !self.subvolumes[inode.subvolume()].has_leases();
+            let may_wait = self.is_distributed() && !self.subvolumes[inode.subvolume()].has_leases();
             let mut pinned = None;
             if may_wait || layout.is_migrating() {
-                pinned = optional(Box::pin(self.volume.migrations().pin(&inode, None)).await)?;
+                pinned = optional(Box::pin(self.pin_file(&inode, None)).await)?;
                 if pinned.is_none() {
                     continue;
                 }
             }
-            let hashed =
-                layout.hashed_subvolume(name).filter(|_| self.volume.resolver().confirms_names(expected));
+            let hashed = layout.hashed_subvolume(name).filter(|_| self.confirms_names(expected));
             let removed = self.unlink_found(caller, &inode, (parent.gfid, name), hashed).await;
-            self.volume.migrations().unpin(pinned);
+            self.unpin_file(pinned);
             if removed == Err(Errno::AGAIN) {
-                self.volume.newer_layout(caller, parent, &layout).await?;
+                self.newer_layout(caller, parent, &layout).await?;
             } else if removed? {
                 inode.note_unlink(found.nlink);
                 return Ok(());
@@ -58,14 +58,14 @@ impl Remover<'_> {
     /// Returns false if the name now belongs to another file, and fails with EAGAIN if it now hashes
     /// elsewhere. Without a `hashed` subvolume, takes no lock.
     async fn unlink_found(
-        self,
+        &self,
         caller: &Caller<'_>,
         inode: &Inode,
         (parent, name): (Gfid, &[u8]),
         hashed: Option<usize>,
     ) -> Result<bool> {
-        let volume = self.volume;
-        volume.descriptors().keep_open(caller, inode).await?;
+        let volume = self;
+        volume.keep_open(caller, inode).await?;
         let cached = inode.subvolume();
         self.subvolumes[cached].healer().prepare_removal(inode, false).await?;
         let remove = self.unlink_on(caller, cached, parent, name, Dict::default());
@@ -73,7 +73,7 @@ impl Remover<'_> {
         let locked = async {
             let (entry, file) = (HashedEntry { parent, name, hashed }, volume.inode_on(cached, inode.gfid));
             let (is_current, has_name) =
-                join(volume.resolver().confirm_layout(&entry), file.has_name(parent, name)).await;
+                join(volume.confirm_layout(&entry), file.has_name(parent, name)).await;
             if !is_current.and(has_name)? {
                 return Ok(false);
             }
@@ -88,22 +88,22 @@ impl Remover<'_> {
     }
 
     pub(super) async fn unlink_on(
-        self,
+        &self,
         caller: &Caller<'_>,
         at: usize,
         parent: Gfid,
         name: &[u8],
         xdata: Dict<'static>,
     ) -> Result<()> {
-        let caller = self.volume.with_timestamp(caller, CTIME | PARENT_TIMES);
+        let caller = self.with_timestamp(caller, CTIME | PARENT_TIMES);
         let request =
             |_| Request::Unlink(Unlink { parent, name: name.into(), flags: 0, xdata: xdata.clone() });
-        let change = self.volume.entry_transaction(at, parent, name);
+        let change = self.entry_transaction(at, parent, name);
         self.subvolumes[at].transact(&caller, change, request).await.map(drop)
     }
 
     pub(super) async fn unlink_if_present(
-        self,
+        &self,
         caller: &Caller<'_>,
         at: usize,
         entry: &HashedEntry<'_>,

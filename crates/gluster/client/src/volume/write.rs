@@ -10,9 +10,10 @@ use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::{O_APPEND, O_WRONLY, OpenFlags};
 use gluster_format::rpc::{CallTime, Caller};
 
+use super::Volume;
 use super::migration::PHASE_ONE_BITS;
 use super::read::DataTarget;
-use super::{CTIME, FileLock, FileWriter, MTIME};
+use super::{CTIME, FileLock, MTIME};
 use crate::inode::{Fds, Handle, Inode};
 use crate::replicate::Loc;
 use crate::{Payload, Result};
@@ -67,42 +68,44 @@ pub enum Allocation {
     },
 }
 
-impl FileWriter<'_> {
+impl Volume {
     /// Writes `bytes` at `offset` on all replicas, and returns the file's new attributes.
-    pub async fn write(
-        self,
+    pub(crate) async fn write(
+        &self,
         caller: &Caller<'_>,
         handle: &Handle,
         offset: u64,
         bytes: Payload<'_>,
     ) -> Result<Iatt> {
-        let (s, nsec) = self.volume.transport.now();
+        let (s, nsec) = self.transport.now();
         let time = handle.write_time(CallTime { s, nsec, changes: 0 });
         let caller = &Caller { time: caller.time.or(Some(*time)), ..caller.clone() };
-        self.apply(caller, handle.target(), DataChange::Write { offset, bytes }).await
+        self.apply_data_change(caller, handle.target(), DataChange::Write { offset, bytes }).await
     }
 
     /// Allocates, deallocates or zeroes a byte range, as fallocate(2) does.
-    pub async fn allocate(
-        self,
+    pub(crate) async fn allocate(
+        &self,
         caller: &Caller<'_>,
         handle: &Handle,
         what: Allocation,
         (offset, mut size): (u64, u64),
     ) -> Result<()> {
         if what == (Allocation::ZeroRange { keeps_size: true }) {
-            let end = self.volume.metadata().attributes(caller, &handle.inode).await?.size;
+            let end = self.attributes(caller, &handle.inode).await?.size;
             size = size.min(end.saturating_sub(offset));
             if size == 0 {
                 return Ok(());
             }
         }
-        self.apply(caller, handle.target(), DataChange::Allocate { what, offset, size }).await.map(drop)
+        self.apply_data_change(caller, handle.target(), DataChange::Allocate { what, offset, size })
+            .await
+            .map(drop)
     }
 
     /// Like [`Self::change_data`] without options. Returns the new attributes.
-    pub async fn apply(
-        self,
+    pub(crate) async fn apply_data_change(
+        &self,
         caller: &Caller<'_>,
         target: DataTarget<'_>,
         change: DataChange<'_>,
@@ -111,8 +114,8 @@ impl FileWriter<'_> {
     }
 
     /// Applies a change to a file's data, and returns its attributes from before and after.
-    pub async fn change_data(
-        self,
+    pub(crate) async fn change_data(
+        &self,
         caller: &Caller<'_>,
         (inode, handle): DataTarget<'_>,
         change: DataChange<'_>,
@@ -152,7 +155,7 @@ impl FileWriter<'_> {
                 Request::Fsync(Fsync { gfid, fd, data_only: data_only.into(), xdata })
             }
         };
-        let stamped = self.volume.with_own_timestamp(caller, CTIME | MTIME);
+        let stamped = self.with_own_timestamp(caller, CTIME | MTIME);
         let (caller, payload): (&Caller<'_>, Payload<'_>) = match change {
             DataChange::Write { bytes, .. } => (&stamped, bytes),
             DataChange::Sync { .. } => (caller, Payload::default()),
@@ -164,14 +167,14 @@ impl FileWriter<'_> {
     /// Runs a write, truncate, fallocate or fsync, and mirrors it to the destination during a migration.
     /// `request` gets the subvolume index and the brick's descriptor.
     async fn modify_data<'r>(
-        self,
+        &self,
         caller: &Caller<'_>,
         (inode, handle): DataTarget<'_>,
         payload: Payload<'_>,
         lock: Option<&FileLock<'_>>,
         request: impl Fn(usize, i64) -> Request<'r>,
     ) -> Result<PrePost> {
-        let holds_lock = || lock.map_or(Ok(()), |lock| self.volume.layering().check_lock(lock));
+        let holds_lock = || lock.map_or(Ok(()), |lock| self.check_file_lock(lock));
         let change = async |fds: &Fds| {
             let at = fds.subvolume;
             let request = |member: usize| request(at, fds[member]);
@@ -179,10 +182,9 @@ impl FileWriter<'_> {
             reply.body::<PrePost>()
         };
         let change_all = async |at: usize| {
-            let fds = self.volume.descriptors().fds_on(at, handle).await?;
+            let fds = self.fds_on(at, handle).await?;
             let changed = change(&fds).await?;
-            let Some(to) = self.volume.migrations().destination(inode, fds.subvolume, &changed.post).await?
-            else {
+            let Some(to) = self.migration_destination(inode, fds.subvolume, &changed.post).await? else {
                 return Ok((changed.clone(), Some(changed.post)));
             };
             let mirror = async {
@@ -190,18 +192,18 @@ impl FileWriter<'_> {
                     self.protect_destination(inode, to).await?;
                 }
                 if !handle.is_some_and(|handle| handle.flags.intersects(O_APPEND)) {
-                    let copy = change(&self.volume.anonymous_fds(to)).await;
+                    let copy = change(&self.anonymous_fds(to)).await;
                     // Release at once, because the rebalance process needs this lock for every block.
                     self.subvolumes[to].finish_writes(inode).await;
                     return copy;
                 }
                 // The source has ignored the offset (`O_APPEND`), and so must the destination.
                 let connected = self.subvolumes[to].snapshot_connections();
-                let (descriptors, root) = (self.volume.descriptors(), &Caller::default());
-                let opened = descriptors.open_on_all(root, to, inode, O_WRONLY | O_APPEND).await?;
+                let root = &Caller::default();
+                let opened = self.open_on_all(root, to, inode, O_WRONLY | O_APPEND).await?;
                 let fds = Fds::new(to, opened).bound_to(&connected);
                 let copy = change(&fds).await;
-                descriptors.close_file(inode, &fds).await;
+                self.close_file(inode, &fds).await;
                 copy
             };
             let copy = Box::pin(mirror).await;
@@ -214,12 +216,12 @@ impl FileWriter<'_> {
             }
             Ok((changed, Some(now.attributes)))
         };
-        self.volume.migrations().follow(inode, change_all).await
+        self.at_current_location(inode, change_all).await
     }
 
     /// Marks a migrating file's copy on the destination subvolume `to` as modified, before a write is
     /// repeated there. Upstream's rebalance process then does not overwrite that write with older data.
-    async fn protect_destination(self, inode: &Inode, to: usize) -> Result<()> {
+    async fn protect_destination(&self, inode: &Inode, to: usize) -> Result<()> {
         let request = |_| {
             let values = Dict::from_iter([(PROTECT_WRITES.as_bytes(), Value::text("1"))]);
             Request::SetXattr(SetXattr { gfid: inode.gfid, values, ..SetXattr::default() })

@@ -11,9 +11,10 @@ use gluster_format::fop::{Attributes, GetXattr, RemoveXattr, Request, SetXattr, 
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
+use super::CTIME;
+use super::Volume;
 use super::migration::attributes_in;
 use super::split_brain::is_split_brain_command;
-use super::{CTIME, Metadata};
 use crate::errno::optional;
 use crate::healer_client::HealerClient;
 use crate::keys::DIRTY;
@@ -55,8 +56,8 @@ impl XattrChange<'_> {
     }
 }
 
-impl Metadata<'_> {
-    pub(super) fn is_internal_xattr(self, name: &[u8]) -> bool {
+impl Volume {
+    pub(super) fn is_internal_xattr(&self, name: &[u8]) -> bool {
         // A dispersed volume has no changelogs, but its bricks would index a dirty mark.
         let is_unused = self.subvolumes[0].replicas().is_none()
             && name.starts_with(AFR_PREFIX.as_bytes())
@@ -68,8 +69,8 @@ impl Metadata<'_> {
 
     /// Reads the xattr `name`, or all visible xattrs if `name` is empty, as pairs of name and value.
     /// Fails with ENODATA if the xattr does not exist or is internal.
-    pub async fn xattrs(
-        self,
+    pub(crate) async fn xattrs(
+        &self,
         caller: &Caller<'_>,
         inode: &Inode,
         name: &[u8],
@@ -80,7 +81,7 @@ impl Metadata<'_> {
         if self.is_internal_xattr(name) {
             return Err(Errno::NODATA);
         }
-        if let Some(value) = self.volume.split_brain().xattr(inode, name).await? {
+        if let Some(value) = self.split_brain().xattr(inode, name).await? {
             return Ok(vec![(name.to_vec(), value)]);
         }
         if name.starts_with(REAL_NAME) && inode.is_directory() {
@@ -88,13 +89,13 @@ impl Metadata<'_> {
         }
         let model = inode.layout().and_then(|layout| layout.heal_source());
         let ask = async |at: usize| {
-            if self.volume.can_migrate(inode) {
+            if self.can_migrate(inode) {
                 return self.read_movable_xattrs(caller, inode, at, name).await;
             }
             let at = model.filter(|_| inode.is_directory()).unwrap_or(at);
             Ok((Some(self.read_xattrs(caller, inode, at, name).await?), None))
         };
-        let answer = self.volume.migrations().follow(inode, ask).await?.ok_or(Errno::NODATA)?;
+        let answer = self.at_current_location(inode, ask).await?.ok_or(Errno::NODATA)?;
         let values = answer.body::<Values<'_>>()?.values;
         let visible = values.pairs.iter().filter(|(key, _)| !self.is_internal_xattr(key));
         Ok(visible.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect())
@@ -102,7 +103,7 @@ impl Metadata<'_> {
 
     /// Asks every subvolume, because names that differ in case have different hashes.
     async fn real_name(
-        self,
+        &self,
         caller: &Caller<'_>,
         directory: &Inode,
         key: &[u8],
@@ -124,7 +125,7 @@ impl Metadata<'_> {
     }
 
     async fn read_xattrs(
-        self,
+        &self,
         caller: &Caller<'_>,
         inode: &Inode,
         at: usize,
@@ -139,7 +140,7 @@ impl Metadata<'_> {
     /// Reads xattrs of a file that may be migrating; ENODATA becomes `None`. Also reads the attributes,
     /// because a GETXATTR reply does not reveal a migration.
     async fn read_movable_xattrs(
-        self,
+        &self,
         caller: &Caller<'_>,
         inode: &Inode,
         at: usize,
@@ -148,9 +149,9 @@ impl Metadata<'_> {
         let read = self.read_xattrs(caller, inode, at, name);
         let (answer, seen) = if name.is_empty() || name == ACCESS_ACL {
             // A destination gets its ACL only after it has become the file, so finish any switch first.
-            let found = self.volume.inode_on(at, inode.gfid).lookup().await?;
-            if Box::pin(self.volume.migrations().is_switching(inode, at, &found)).await? {
-                Box::pin(self.volume.migrations().finish_switch(inode, at)).await?;
+            let found = self.inode_on(at, inode.gfid).lookup().await?;
+            if Box::pin(self.is_switching(inode, at, &found)).await? {
+                Box::pin(self.finish_switch(inode, at)).await?;
             }
             (read.await, found.attributes)
         } else {
@@ -168,8 +169,8 @@ impl Metadata<'_> {
 
     /// Sets an xattr, or removes it if `value` is `None`. `flags` are those of setxattr(2).
     /// Fails with EPERM for an internal xattr; EEXIST, ENODATA.
-    pub async fn set_xattr(
-        self,
+    pub(crate) async fn set_xattr(
+        &self,
         caller: &Caller<'_>,
         inode: &Inode,
         name: &[u8],
@@ -177,14 +178,14 @@ impl Metadata<'_> {
         flags: u32,
     ) -> Result<()> {
         if let Some(value) = value.filter(|_| is_split_brain_command(name)) {
-            return Box::pin(self.volume.split_brain().command(inode, name, value)).await;
+            return Box::pin(self.split_brain().command(inode, name, value)).await;
         }
         if name == FIX_LAYOUT && value.is_some() {
-            return Box::pin(self.volume.rebalancer().fix_layout_on_request(caller, inode)).await;
+            return Box::pin(self.fix_layout_on_request(caller, inode)).await;
         }
         let is_of_distribution = name.starts_with(GLUSTERFS_PREFIX.as_bytes());
         if name.starts_with(BITROT_PREFIX)
-            || self.is_internal_xattr(name) && (self.volume.is_distributed() || !is_of_distribution)
+            || self.is_internal_xattr(name) && (self.is_distributed() || !is_of_distribution)
         {
             return Err(Errno::PERM);
         }
@@ -192,19 +193,23 @@ impl Metadata<'_> {
     }
 
     /// Reads an xattr, also an internal one.
-    pub async fn stored_xattr(self, caller: &Caller<'_>, inode: &Inode, name: &[u8]) -> Result<Vec<u8>> {
+    pub(crate) async fn stored_xattr(
+        &self,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        name: &[u8],
+    ) -> Result<Vec<u8>> {
         let answer = self.read_xattrs(caller, inode, inode.subvolume(), name).await?;
         let values = answer.body::<Values<'_>>()?.values;
         values.get(name).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::NODATA)
     }
 
     /// Reads an xattr of the root from each brick, by subvolume. Takes no lock and repairs nothing.
-    pub async fn root_xattr_by_brick(self, name: &[u8]) -> Vec<Vec<Result<Vec<u8>>>> {
+    pub(crate) async fn root_xattr_by_brick(&self, name: &[u8]) -> Vec<Vec<Result<Vec<u8>>>> {
         let read = async |brick: usize| {
             let name_bytes = name.len() as u32;
             let request = GetXattr { gfid: ROOT, name_bytes, name: name.into(), ..GetXattr::default() };
-            let answer =
-                HealerClient::new(&self.volume.transport, brick).call(Request::GetXattr(request)).await?;
+            let answer = HealerClient::new(&self.transport, brick).call(Request::GetXattr(request)).await?;
             let values = answer.body::<Values<'_>>()?.values;
             values.get(name).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::NODATA)
         };
@@ -213,20 +218,20 @@ impl Metadata<'_> {
     }
 
     /// Like [`Self::set_xattr`], also for an internal xattr.
-    pub async fn store_xattr(
-        self,
+    pub(crate) async fn store_xattr(
+        &self,
         caller: &Caller<'_>,
         inode: &Inode,
         name: &[u8],
         value: Option<&[u8]>,
         flags: u32,
     ) -> Result<()> {
-        let caller = &self.volume.with_timestamp(caller, CTIME);
+        let caller = &self.with_timestamp(caller, CTIME);
         let change = XattrChange { name, value, flags, is_repeated: false };
         if inode.is_directory() {
             return self.change_directory_xattr(caller, inode, change).await;
         }
-        if self.volume.can_migrate(inode) {
+        if self.can_migrate(inode) {
             return self.change_movable_xattr(caller, inode, change).await;
         }
         self.change_xattr(caller, inode, inode.subvolume(), change, None).await.map(drop)
@@ -235,7 +240,7 @@ impl Metadata<'_> {
     /// Changes a directory's xattr on the MDS first, which [`super::layouts::replicate_from_mds`] relies on,
     /// and then on the other subvolumes.
     async fn change_directory_xattr(
-        self,
+        &self,
         caller: &Caller<'_>,
         inode: &Inode,
         change: XattrChange<'_>,
@@ -249,15 +254,15 @@ impl Metadata<'_> {
             .min_by_key(|errno| *errno == Errno::NOTCONN);
         match (failure, inode.layout().and_then(|layout| layout.mds)) {
             // An MDS that is being removed may have handed over already, and its count would go with it.
-            (Some(Errno::NOTCONN), Some(mds)) if !self.volume.options.is_decommissioned[mds] => {
-                Box::pin(self.volume.directories().count_missed_xattr_change(mds, inode.gfid)).await
+            (Some(Errno::NOTCONN), Some(mds)) if !self.options.is_decommissioned[mds] => {
+                Box::pin(self.count_missed_xattr_change(mds, inode.gfid)).await
             }
             (failure, _) => failure.map_or(Ok(()), Err),
         }
     }
 
     async fn change_movable_xattr(
-        self,
+        &self,
         caller: &Caller<'_>,
         inode: &Inode,
         change: XattrChange<'_>,
@@ -266,14 +271,14 @@ impl Metadata<'_> {
         let make = async |at: usize| {
             let change = if is_made.load(Relaxed) { change.repeated() } else { change };
             self.subvolumes[at].healer().prepare_metadata_change(inode).await?;
-            let held = Box::pin(self.volume.migrations().lock_outside_switch(inode, at)).await?;
+            let held = Box::pin(self.lock_outside_switch(inode, at)).await?;
             let done = self.change_xattr(caller, inode, at, change, Some(&held)).await;
             self.subvolumes[at].unlock(held);
             let Some(seen) = done? else { return Ok(((), None)) };
             is_made.store(true, Relaxed);
             // Upstream's rebalance takes no lock, and relies on clients to repeat changes on the destination.
             if let Some(copy) =
-                optional(Box::pin(self.volume.migrations().destination(inode, at, &seen)).await)?.flatten()
+                optional(Box::pin(self.migration_destination(inode, at, &seen)).await)?.flatten()
                 && let Err(Errno::NOTCONN) =
                     Box::pin(self.change_xattr(caller, inode, copy, change.repeated(), None)).await
             {
@@ -281,12 +286,12 @@ impl Metadata<'_> {
             }
             Ok(((), Some(seen)))
         };
-        self.volume.migrations().follow(inode, make).await
+        self.at_current_location(inode, make).await
     }
 
     /// Changes an xattr on one subvolume's copy. Returns the inode's attributes if the bricks report them.
     async fn change_xattr(
-        self,
+        &self,
         caller: &Caller<'_>,
         inode: &Inode,
         at: usize,
@@ -295,7 +300,7 @@ impl Metadata<'_> {
     ) -> Result<Option<Iatt>> {
         let (gfid, subvolume) = (inode.gfid, &self.subvolumes[at]);
         let request = |_| {
-            let xdata = self.volume.migrations().attributes_xdata();
+            let xdata = self.attributes_xdata();
             match value {
                 Some(value) => {
                     let values = Dict::from_iter([(name, Value::Binary(value.into()))]);
@@ -304,7 +309,7 @@ impl Metadata<'_> {
                 None => Request::RemoveXattr(RemoveXattr { gfid, name: name.into(), xdata }),
             }
         };
-        let mut change = self.volume.metadata_transaction(at, gfid, None);
+        let mut change = self.metadata_transaction(at, gfid, None);
         let done = if let Some(held) = held {
             change.locks.clear();
             subvolume.transact_locked(held, caller, &change, request).await

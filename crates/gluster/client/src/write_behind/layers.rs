@@ -40,7 +40,7 @@ impl Layers {
     ) -> Result<(Arc<Inode>, Iatt)> {
         match &self.sharding {
             Some(sharding) => Box::pin(sharding.lookup(caller, parent, name)).await,
-            None => self.volume.resolver().lookup(caller, parent, name).await,
+            None => self.volume.lookup(caller, parent, name).await,
         }
     }
 
@@ -90,7 +90,7 @@ impl Layers {
         {
             return Box::pin(file.write_buffered(caller, offset, bytes)).await;
         }
-        self.volume.writer().apply(caller, target, DataChange::Write { offset, bytes }).await.map(drop)
+        self.volume.apply_data_change(caller, target, DataChange::Write { offset, bytes }).await.map(drop)
     }
 
     /// Ends the transactions on a file that no descriptor will close.
@@ -98,6 +98,6 @@ impl Layers {
         if let Some(sharding) = &self.sharding {
             Box::pin(sharding.settle(inode)).await;
         }
-        self.volume.layering().finish_writes(inode).await;
+        self.volume.finish_writes(inode).await;
     }
 }

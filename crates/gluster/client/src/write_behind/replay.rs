@@ -37,7 +37,7 @@ pub(crate) async fn replay(layers: &Layers, inherited: Vec<Box<dyn Buffer>>) -> 
 
 async fn apply_all(layers: &Layers, gfid: Gfid, changes: &mut VecDeque<Change>) -> Result<()> {
     let volume = layers.volume();
-    let inode = volume.delegations().outlast_outage(async || volume.resolver().resolve(gfid).await).await?;
+    let inode = volume.delegations().outlast_outage(async || volume.resolve(gfid).await).await?;
     while let Some(oldest) = changes.front() {
         change::apply(layers, &inode, std::slice::from_ref(oldest)).await?;
         changes.drain(..1).for_each(|done| done.into_buffer().discard());

@@ -152,22 +152,23 @@ impl Directory {
 
     /// Whether the volume has quota enabled.
     pub fn has_quota(&self) -> bool {
-        self.graph.executor.run(self.graph.volume.quota().is_counted())
+        self.graph.executor.run(self.graph.volume.is_counted())
     }
 
     /// The hard limit of the directory's quota.
     pub fn limit_bytes(&self) -> io::Result<Option<i64>> {
-        let found = self.graph.run(self.graph.volume.quota().directory(self.inode.gfid))?;
+        let found = self.graph.run(self.graph.volume.directory_quota(self.inode.gfid))?;
         Ok(found.limit(LIMIT).map(|limit| limit.hard))
     }
 
     /// Sets the hard limit, and keeps the soft limit's percentage.
     pub fn set_limit_bytes(&self, hard: i64) -> io::Result<()> {
-        let (quota, gfid) = (self.graph.volume.quota(), self.inode.gfid);
+        let volume = &self.graph.volume;
+        let gfid = self.inode.gfid;
         self.graph.run(async {
-            let old = quota.directory(gfid).await?.limit(LIMIT);
+            let old = volume.directory_quota(gfid).await?.limit(LIMIT);
             let soft_percent = old.map_or(DEFAULT_SOFT_LIMIT, |limit| limit.soft_percent);
-            quota.set_limit(gfid, LIMIT, Some(Limit { hard, soft_percent })).await
+            volume.set_quota_limit(gfid, LIMIT, Some(Limit { hard, soft_percent })).await
         })
     }
 

@@ -111,7 +111,7 @@ fn unmerged(volume: &Volume, directory: FileName<'_>, shown: &str, errno: Errno)
 /// (`split-brain source-brick` without a file name).
 pub fn all(volume: &Volume, brick: &Brick) -> Result<(), Failure> {
     let mut split = Vec::new();
-    block_on(volume.healer().info(brick.position, |entry| {
+    block_on(volume.heal_info(brick.position, |entry| {
         split.extend((entry.status == HealStatus::SplitBrain).then_some(entry.gfid));
     }))
     .map_err(|errno| Failure(errno, format!("Status: {}\nNumber of healed entries: -\n", strerror(errno))))?;

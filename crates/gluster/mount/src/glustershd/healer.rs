@@ -148,7 +148,7 @@ impl Healer {
             self.schedule.lock().is_crawling = false;
             observe::refresh();
             let is_quiet = !has_healed && trigger == CrawlTrigger::Timeout;
-            pause = if is_quiet { (pause * 2).min(volume.healer().timeout()) } else { PAUSE_MIN };
+            pause = if is_quiet { (pause * 2).min(volume.heal_timeout()) } else { PAUSE_MIN };
             // Healing a directory puts its new entries into the index.
             wait = if has_healed { Duration::ZERO } else { pause };
         }
@@ -178,8 +178,8 @@ impl Healer {
 
     /// This server's bricks whose replica sets have enough bricks connected to heal.
     fn bricks(&self, volume: &Volume) -> Vec<BrickPosition> {
-        let mut bricks = block_on(volume.healer().bricks_of(self.server));
-        bricks.retain(|brick| volume.healer().can_heal(*brick));
+        let mut bricks = block_on(volume.bricks_of(self.server));
+        bricks.retain(|brick| volume.can_heal(*brick));
         bricks
     }
 
@@ -202,7 +202,7 @@ impl Healer {
             (Instant::now(), CrawlEvent { kind: kind.into(), start: ctime(), ..CrawlEvent::default() });
         self.crawls.lock().entry(brick).or_default().running = Some((crawl.clone(), Arc::clone(volume)));
         let BrickPosition { subvolume, replica } = brick;
-        if let Err(why) = block_on(volume.healer().heal(brick, is_full)) {
+        if let Err(why) = block_on(volume.heal_brick(brick, is_full)) {
             tracing::warn!(
                 volume = self.graph.name(),
                 subvolume,
@@ -212,7 +212,7 @@ impl Healer {
             );
         }
         let stats @ CrawlStats { healed, split, failed, nameless, copied_bytes } =
-            volume.healer().progress(brick);
+            volume.heal_progress(brick);
         if stats != CrawlStats::default() {
             let took_ms = start.elapsed().as_millis();
             tracing::info!(
@@ -286,9 +286,8 @@ impl Healer {
     fn statistics(&self) -> Dict<'static> {
         let mut output = Dict::default();
         for (brick, History { ended, running, .. }) in &*self.crawls.lock() {
-            let running = running
-                .iter()
-                .map(|(crawl, volume)| counted(crawl.clone(), volume.healer().progress(*brick)));
+            let running =
+                running.iter().map(|(crawl, volume)| counted(crawl.clone(), volume.heal_progress(*brick)));
             let all: Vec<CrawlEvent> = ended.iter().cloned().chain(running).collect();
             CrawlEvent::write_all(&all, (brick.subvolume, brick.replica), &mut output);
         }

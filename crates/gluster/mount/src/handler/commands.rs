@@ -44,9 +44,8 @@ fn dump_name(value: &[u8]) -> Result<String, Errno> {
 fn migrate(volfile: &str, gfid: Gfid, is_forced: bool) -> Result<Result<(), Errno>, DaemonError> {
     let connections = BrickConnections::new("rebalance").map_err(DaemonError::Threads)?;
     let built = Volfile::read(volfile, &Overrides::default())?.build(&connections);
-    let outcome = built.map(|(volume, _)| {
-        block_on(volume.rebalancer().migrate_file(gfid, is_forced)).map_err(to_fuse_errno)
-    });
+    let outcome =
+        built.map(|(volume, _)| block_on(volume.migrate_file(gfid, is_forced)).map_err(to_fuse_errno));
     connections.disconnect_all_except(&[]);
     outcome
 }

@@ -33,7 +33,7 @@ impl Aggregator {
         let name = wanted.text(VOLUME_KEY).and_then(|name| str::from_utf8(name).ok());
         // The volume may be in a volfile that is still being loaded, and bricks retry after ENOTCONN.
         let volume = self.0.get(name.ok_or(Errno::INVAL)?).ok_or(Errno::NOTCONN)?;
-        let found = block_on(volume.quota().directory(request.gfid))?;
+        let found = block_on(volume.directory_quota(request.gfid))?;
         // A brick fails the operation if the size is missing, so a directory that is not counted yet is empty.
         let value = |name: &str| match name {
             SIZE => Some(found.usage.unwrap_or_default().encode(true)),

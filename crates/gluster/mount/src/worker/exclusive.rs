@@ -108,7 +108,7 @@ impl ExclusiveHold {
                 bricks if bricks.is_empty() => DaemonError::Root(lookup_error(path, errno)),
                 bricks => DaemonError::RootWithBricksDown { cause: lookup_error(path, errno), bricks },
             };
-            let directory = block_on(volume.quota().directory_at(path.as_bytes())).map_err(absent)?;
+            let directory = block_on(volume.directory_quota_at(path.as_bytes())).map_err(absent)?;
             let mut exclusion = Exclusion::new(directory);
             let own = acquire(&mut exclusion, &volume)?;
             let (high, low) = uuid::Uuid::from_bytes(directory).as_u64_pair();

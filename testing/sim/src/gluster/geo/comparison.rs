@@ -109,7 +109,7 @@ pub async fn heal_secondary(mount: &Mount) {
         [false, false, true, false].into_iter().flat_map(|it| (0..replicas).map(move |at| (it, at)))
     {
         // The comparison finds what remains.
-        let _ = volume.healer().heal(BrickPosition { subvolume: 0, replica }, is_full).await;
+        let _ = volume.heal_brick(BrickPosition { subvolume: 0, replica }, is_full).await;
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gluster_format::Gfid;
 
-use crate::disperse::Healer;
+use crate::disperse::DisperseSet;
 use crate::disperse::fragment::METADATA;
 use crate::disperse::health::Health;
 use crate::heal_progress::HealOutcome;
@@ -25,30 +25,30 @@ fn has_sink(inode: &Health) -> bool {
     !inode.good().is_empty() && (is_missing || is_damaged || !outdated.is_empty())
 }
 
-impl Healer<'_> {
+impl DisperseSet {
     /// Lets lookups start heals, up to `background-heals`.
-    pub fn enable_background_heals(self) {
-        self.set.heals_on_lookup.store(true, Relaxed);
+    pub fn enable_background_heals(&self) {
+        self.heals_on_lookup.store(true, Relaxed);
     }
 
     /// Starts or queues a heal if a lookup has found a brick that needs one.
-    pub(in crate::disperse) fn heal_if_stale(self, gfid: Gfid, inode: &Health) {
-        if self.set.heals_on_lookup.load(Relaxed) && has_sink(inode) {
-            let set = Arc::clone(self.set);
-            self.set.background.submit(&*self.set.transport, gfid, move |gfid| {
+    pub(in crate::disperse) fn heal_if_stale(self: &Arc<Self>, gfid: Gfid, inode: &Health) {
+        if self.heals_on_lookup.load(Relaxed) && has_sink(inode) {
+            let set = Arc::clone(self);
+            self.background.submit(&*self.transport, gfid, move |gfid| {
                 let set = Arc::clone(&set);
                 // After a failure the inode stays in the bricks' indices, for the self-heal daemon.
-                Box::pin(async move { _ = set.healer().heal(gfid, false).await })
+                Box::pin(async move { _ = set.heal_inode(gfid, false).await })
             });
         }
     }
 
     /// Heals an inode now, after any other healer. Returns the bricks' states in the form of `trusted.ec.heal`.
-    pub async fn heal_on_request(self, gfid: Gfid) -> Result<String> {
-        while self.heal(gfid, true).await? == HealOutcome::InUse {
-            self.set.transport.sleep(BUSY_PAUSE).await.map_err(|_| Errno::NOTCONN)?;
+    pub async fn heal_on_request(self: &Arc<Self>, gfid: Gfid) -> Result<String> {
+        while self.heal_inode(gfid, true).await? == HealOutcome::InUse {
+            self.transport.sleep(BUSY_PAUSE).await.map_err(|_| Errno::NOTCONN)?;
         }
-        let good = self.set.health(gfid).await.good();
-        Ok(format!("Good: {}, Bad: {}", self.set.mask(good), self.set.mask(self.set.all().difference(good))))
+        let good = self.health(gfid).await.good();
+        Ok(format!("Good: {}, Bad: {}", self.mask(good), self.mask(self.all().difference(good))))
     }
 }

@@ -1,5 +1,6 @@
 //! The self-heal daemon's crawls of a disperse set's brick, and the list for `heal info`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -7,9 +8,10 @@ use gluster_format::{Gfid, ROOT};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use crate::disperse::DisperseSet;
 use crate::disperse::fragment::Fragment;
+use crate::disperse::lost_and_found;
 use crate::disperse::sink_entries::is_parked;
-use crate::disperse::{Crawler, lost_and_found};
 use crate::errno::optional;
 use crate::heal_progress::{CrawlStats, HealOutcome};
 use crate::healer_client::{PENDING_INDEX, servers};
@@ -33,45 +35,45 @@ fn is_torn_link_file(fragment: &Fragment) -> bool {
     is_link(&fragment.attributes) && fragment.journal.as_ref().is_some_and(|it| !it.torn().is_empty())
 }
 
-impl Crawler<'_> {
-    pub async fn servers(self) -> Vec<(usize, Option<Uuid>)> {
-        servers(self.set.snapshot().still_connected(), |brick| self.set.brick(brick)).await
+impl DisperseSet {
+    pub async fn servers(&self) -> Vec<(usize, Option<Uuid>)> {
+        servers(self.snapshot().still_connected(), |brick| self.brick(brick)).await
     }
 
-    pub fn crawl_progress(self) -> CrawlStats {
-        self.set.progress.get()
+    pub fn crawl_progress(&self) -> CrawlStats {
+        self.progress.get()
     }
 
-    pub fn take_torn_link_files(self) -> Vec<Gfid> {
-        std::mem::take(&mut self.set.torn_link_files.0.lock())
+    pub fn take_torn_link_files(&self) -> Vec<Gfid> {
+        std::mem::take(&mut self.torn_link_files.0.lock())
     }
 
-    pub fn heal_timeout(self) -> Duration {
-        self.set.options.heal_timeout
+    pub fn heal_timeout(&self) -> Duration {
+        self.options.heal_timeout
     }
 
-    async fn heal_and_count(self, gfid: Gfid, is_thorough: bool) -> Result<HealOutcome> {
-        let outcome = Box::pin(self.set.healer().heal(gfid, is_thorough)).await;
-        if outcome == Err(Errno::IO) && !self.set.health(gfid).await.select(is_torn_link_file).is_empty() {
-            let torn: &mut Vec<Gfid> = &mut self.set.torn_link_files.0.lock();
+    async fn heal_and_count(self: &Arc<Self>, gfid: Gfid, is_thorough: bool) -> Result<HealOutcome> {
+        let outcome = Box::pin(self.heal_inode(gfid, is_thorough)).await;
+        if outcome == Err(Errno::IO) && !self.health(gfid).await.select(is_torn_link_file).is_empty() {
+            let torn: &mut Vec<Gfid> = &mut self.torn_link_files.0.lock();
             torn.extend((torn.len() < TORN_LINK_FILES_MAX).then_some(gfid));
         }
-        self.set.progress.count(outcome);
+        self.progress.count(outcome);
         outcome
     }
 
     /// Heals what a brick's index lists, or everything if `is_full`.
-    pub async fn crawl(self, brick: usize, is_full: bool) -> Result<CrawlStats> {
-        self.set.progress.reset();
-        self.set.connection().ok_or(Errno::NOTCONN)?;
+    pub async fn crawl(self: &Arc<Self>, brick: usize, is_full: bool) -> Result<CrawlStats> {
+        self.progress.reset();
+        self.connection().ok_or(Errno::NOTCONN)?;
         if is_full { self.full_crawl(brick).await } else { self.index_crawl(brick).await }?;
         Ok(self.crawl_progress())
     }
 
-    async fn index_crawl(self, brick: usize) -> Result<()> {
+    async fn index_crawl(self: &Arc<Self>, brick: usize) -> Result<()> {
         // No index leads to a brick that was emptied by hand. A failure shows in the counters.
         let _ = self.heal_and_count(ROOT, false).await;
-        let healer = &self.set.brick(brick);
+        let healer = &self.brick(brick);
         for gfid in healer.damaged_files().await {
             let _ = self.heal_and_count(gfid, false).await;
         }
@@ -82,26 +84,26 @@ impl Crawler<'_> {
             let Ok(gfid) = Uuid::try_parse_ascii(&name).map(Uuid::into_bytes) else { return };
             match self.heal_and_count(gfid, false).await {
                 Ok(HealOutcome::InUse) if busy.lock().len() < BUSY_MAX => busy.lock().push(gfid),
-                Err(_) if self.set.health(gfid).await.absent().contains(brick) => {
+                Err(_) if self.health(gfid).await.absent().contains(brick) => {
                     healer.remove_internal_entry(index, &name, false).await;
                 }
                 _ => {}
             }
         };
         while let Some(names) = reader.next_names().await? {
-            stream::iter(names).for_each_concurrent(self.set.options.concurrent_heals, &heal).await;
+            stream::iter(names).for_each_concurrent(self.options.concurrent_heals, &heal).await;
         }
         let busy: Vec<Gfid> = std::mem::take(&mut busy.lock());
         self.retry_busy(busy).await;
-        self.set.progress.set_nameless(healer.parked_inodes(lost_and_found::GFID).await?.len() as u64);
+        self.progress.set_nameless(healer.parked_inodes(lost_and_found::GFID).await?.len() as u64);
         Ok(())
     }
 
     /// Tries for a while to get the inodes that other healers had. Upstream's mounts start to heal a file again and
     /// again while they write to it, and never finish.
-    async fn retry_busy(self, mut busy: Vec<Gfid>) {
+    async fn retry_busy(self: &Arc<Self>, mut busy: Vec<Gfid>) {
         for _ in 0..BUSY_ROUNDS {
-            if busy.is_empty() || self.set.transport.sleep(BUSY_PAUSE).await.is_err() {
+            if busy.is_empty() || self.transport.sleep(BUSY_PAUSE).await.is_err() {
                 return;
             }
             for gfid in std::mem::take(&mut busy) {
@@ -111,12 +113,12 @@ impl Crawler<'_> {
         }
     }
 
-    async fn full_crawl(self, brick: usize) -> Result<()> {
+    async fn full_crawl(self: &Arc<Self>, brick: usize) -> Result<()> {
         let mut directories = vec![ROOT];
         while let Some(directory) = directories.pop() {
             // A failure shows in the counters.
             let _ = self.heal_and_count(directory, true).await;
-            let Some(mut reader) = optional(self.set.brick(brick).open_directory(directory).await)? else {
+            let Some(mut reader) = optional(self.brick(brick).open_directory(directory).await)? else {
                 continue;
             };
             while let Some(mut entries) = reader.next_entries().await? {
@@ -126,22 +128,22 @@ impl Crawler<'_> {
                 directories.extend(subdirectories.map(|(_, attributes)| attributes.gfid));
                 let heals =
                     stream::iter(entries).map(|(_, attributes)| self.heal_and_count(attributes.gfid, true));
-                heals.buffer_unordered(self.set.options.concurrent_heals).count().await;
+                heals.buffer_unordered(self.options.concurrent_heals).count().await;
             }
         }
         Ok(())
     }
 
     /// Reports each inode that a brick keeps without a name, and each in its index that needs healing.
-    pub async fn heal_info(self, brick: usize, mut report: impl FnMut(HealEntry)) -> Result<()> {
-        let healer = &self.set.brick(brick);
+    pub async fn heal_info(self: &Arc<Self>, brick: usize, mut report: impl FnMut(HealEntry)) -> Result<()> {
+        let healer = &self.brick(brick);
         for (name, gfid) in healer.parked_inodes(lost_and_found::GFID).await? {
             let path = [b"/", lost_and_found::NAME.as_bytes(), b"/", &name].concat();
             report(HealEntry { gfid, path, status: HealStatus::Nameless });
         }
         let entry = async |gfid: Gfid| {
-            let inode = self.set.health(gfid).await;
-            if !inode.present().contains(brick) || !self.set.healer().needs_healing(gfid, &inode).await {
+            let inode = self.health(gfid).await;
+            if !inode.present().contains(brick) || !self.needs_healing(gfid, &inode).await {
                 return None;
             }
             Some(HealEntry { gfid, path: healer.path(gfid).await, status: HealStatus::Pending })

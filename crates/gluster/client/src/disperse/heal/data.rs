@@ -4,12 +4,13 @@
 //! to be copied only once. A client that cannot reach the sink steps the version of the other bricks.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::fop::{Fsync, Request};
 
 use crate::brick_set::BrickSet;
-use crate::disperse::Healer;
+use crate::disperse::DisperseSet;
 use crate::disperse::brick_lock::BrickLock;
 use crate::disperse::eager_lock::Access;
 use crate::disperse::fragment::{DATA, METADATA, SIZE, VERSION};
@@ -39,35 +40,34 @@ impl Sinks<'_> {
     }
 }
 
-impl Healer<'_> {
+impl DisperseSet {
     /// Returns the number of bytes written to sinks.
-    pub(super) async fn heal_data(self, gfid: Gfid, heal_lock: &BrickLock) -> Result<u64> {
+    pub(super) async fn heal_data(self: &Arc<Self>, gfid: Gfid, heal_lock: &BrickLock) -> Result<u64> {
         let transaction = self.join_unchanged(gfid).await?;
         let mut sinks = self.empty_sinks(&transaction, heal_lock).await?;
         let torn = transaction.contents().journal.torn().to_vec();
         let is_rebuilding = !sinks.bricks.is_empty();
         // A file with torn stripes stays dirty. The rest of it is checked once they are overwritten.
-        let whole_file = self.set.stripes_of(0..transaction.size());
+        let whole_file = self.stripes_of(0..transaction.size());
         let ranges = if is_rebuilding || torn.is_empty() { vec![whole_file] } else { torn };
         drop(transaction);
-        self.set.end_transaction(gfid).await;
-        let window =
-            self.set.options.heal_window * self.set.transport.heal_unit_bytes() / self.set.stripe_bytes();
+        self.end_transaction(gfid).await;
+        let window = self.options.heal_window * self.transport.heal_unit_bytes() / self.stripe_bytes();
         let mut copied_bytes: u64 = 0;
         for Range { mut start, end } in ranges {
             while start < end {
                 let stripes = start..end.min(start + window.clamp(1, EXTENT_STRIPES_MAX));
-                let transaction = self.set.join(gfid, stripes.clone(), Access::Write).await?;
+                let transaction = self.join(gfid, stripes.clone(), Access::Write).await?;
                 sinks.check(&transaction);
                 if is_rebuilding && sinks.bricks.is_empty() || !transaction.contents().undecided.is_empty() {
                     return Err(Errno::NOTCONN);
                 }
-                let repaired = transaction.repairer().repair(&stripes, sinks.bricks).await?;
+                let repaired = transaction.repair_stripes(&stripes, sinks.bricks).await?;
                 (sinks.bricks, copied_bytes) = (repaired.sinks, copied_bytes + repaired.copied_bytes);
                 // Holes are skipped where the bricks can find them.
                 start = stripes.end;
                 if start < end && transaction.contents().journal.torn().is_empty() {
-                    start = transaction.reader().seek_stripe(start, false).await.unwrap_or(start);
+                    start = transaction.seek_stripe(start, false).await.unwrap_or(start);
                 }
             }
         }
@@ -78,7 +78,11 @@ impl Healer<'_> {
     }
 
     /// Marks the stale bricks as being healed, and turns their fragments into holes.
-    async fn empty_sinks<'a>(self, transaction: &Transaction, heal_lock: &'a BrickLock) -> Result<Sinks<'a>> {
+    async fn empty_sinks<'a>(
+        &self,
+        transaction: &Transaction,
+        heal_lock: &'a BrickLock,
+    ) -> Result<Sinks<'a>> {
         transaction.require_readable().await?;
         ensure(transaction.contents().undecided.is_empty(), Errno::NOTCONN)?;
         let found = transaction.found();
@@ -94,7 +98,7 @@ impl Healer<'_> {
             let version = [found.version()[DATA] | HEALING, fragment.version[METADATA]];
             transaction.set_counters(sink, VERSION, &version).await?;
             transaction.set_counters(sink, SIZE, &[found.size()]).await?;
-            for length in [0, self.set.fragment_bytes(found.size())] {
+            for length in [0, self.fragment_bytes(found.size())] {
                 transaction.heal_brick(sink, |target, number| set_length(target, number, length)).await?;
             }
         }
@@ -102,7 +106,7 @@ impl Healer<'_> {
     }
 
     /// Flushes the sinks, and makes them good.
-    async fn finish_sinks(self, gfid: Gfid, mut sinks: Sinks<'_>) -> Result<()> {
+    async fn finish_sinks(self: &Arc<Self>, gfid: Gfid, mut sinks: Sinks<'_>) -> Result<()> {
         let flush = |target: &Target, number: usize| {
             Request::Fsync(Fsync { gfid, fd: target.fd(number), ..Fsync::default() })
         };
@@ -114,9 +118,9 @@ impl Healer<'_> {
             transaction.heal_brick(sink, &copy_journal).await?;
             transaction.heal_brick(sink, flush).await?;
         }
-        self.promote(&transaction, sinks.bricks).await?;
+        self.promote_sinks(&transaction, sinks.bricks).await?;
         drop(transaction);
-        self.set.end_transaction(gfid).await;
+        self.end_transaction(gfid).await;
         Ok(())
     }
 }

@@ -4,12 +4,13 @@
 //! any directory, and looks up only the names in buckets that differ.
 
 use std::hash::{DefaultHasher, Hasher};
+use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use gluster_format::Gfid;
 
 use crate::brick_set::BrickSet;
-use crate::disperse::NameHeal;
+use crate::disperse::DisperseSet;
 use crate::disperse::fragment::DATA;
 use crate::disperse::sink_entries::is_parked;
 use crate::disperse::transaction::Transaction;
@@ -49,10 +50,10 @@ impl Sums {
     }
 }
 
-impl NameHeal<'_> {
-    async fn sum_entries(self, brick: usize, directory: Gfid) -> Result<(usize, Vec<u64>)> {
+impl DisperseSet {
+    async fn sum_entries(&self, brick: usize, directory: Gfid) -> Result<(usize, Vec<u64>)> {
         let mut sums: Vec<u64> = vec![0; BUCKETS];
-        let mut reader = self.set.brick(brick).open_directory(directory).await?;
+        let mut reader = self.brick(brick).open_directory(directory).await?;
         while let Some(entries) = reader.next_entries().await? {
             // An entry without a gfid, such as lost+found, is not part of the volume.
             for (name, attributes) in entries.iter().filter(|(_, it)| it.gfid != Gfid::default()) {
@@ -65,7 +66,7 @@ impl NameHeal<'_> {
         Ok((brick, sums))
     }
 
-    async fn sums(self, transaction: &Transaction) -> Result<Sums> {
+    async fn entry_sums(&self, transaction: &Transaction) -> Result<Sums> {
         transaction.require_readable().await?;
         let bricks = transaction.found().present().intersection(transaction.lock().holders());
         try_join_all(bricks.iter().map(|brick| self.sum_entries(brick, transaction.gfid()))).await.map(Sums)
@@ -73,7 +74,7 @@ impl NameHeal<'_> {
 
     /// Heals the names in the buckets that differ: under `transaction`, or else under a lock for each.
     async fn heal_differences(
-        self,
+        self: &Arc<Self>,
         directory: Gfid,
         sums: &Sums,
         transaction: Option<&Transaction>,
@@ -82,7 +83,7 @@ impl NameHeal<'_> {
             if !(0..BUCKETS).any(|bucket| sums.is_news(position, bucket)) {
                 continue;
             }
-            let mut reader = self.set.brick(*brick).open_directory(directory).await?;
+            let mut reader = self.brick(*brick).open_directory(directory).await?;
             while let Some(mut entries) = reader.next_entries().await? {
                 entries.retain(|(name, it)| {
                     it.gfid != Gfid::default() && sums.is_news(position, digest(name, &it.gfid).0)
@@ -102,9 +103,9 @@ impl NameHeal<'_> {
         Ok(())
     }
 
-    pub(super) async fn heal_entries(self, directory: Gfid) -> Result<()> {
-        let mut transaction = self.set.healer().join_unchanged(directory).await?;
-        let mut sums = self.sums(&transaction).await?;
+    pub(super) async fn heal_entries(self: &Arc<Self>, directory: Gfid) -> Result<()> {
+        let mut transaction = self.join_unchanged(directory).await?;
+        let mut sums = self.entry_sums(&transaction).await?;
         for pass in 0..=YIELDING_PASSES {
             if sums.are_equal() {
                 break;
@@ -112,11 +113,11 @@ impl NameHeal<'_> {
             if pass < YIELDING_PASSES {
                 drop(transaction);
                 self.heal_differences(directory, &sums, None).await?;
-                transaction = self.set.healer().join_unchanged(directory).await?;
+                transaction = self.join_unchanged(directory).await?;
             } else {
                 self.heal_differences(directory, &sums, Some(&transaction)).await?;
             }
-            sums = self.sums(&transaction).await?;
+            sums = self.entry_sums(&transaction).await?;
         }
         if !sums.are_equal() || transaction.has_marked(DATA) {
             return Err(Errno::AGAIN);
@@ -126,11 +127,10 @@ impl NameHeal<'_> {
         if sinks.is_empty() {
             return Ok(());
         }
-        let flushed =
-            self.set.lister().flush_directory(transaction.connected(), directory, sinks).await.succeeded();
-        self.set.healer().promote(&transaction, flushed).await?;
+        let flushed = self.flush_directory(transaction.connected(), directory, sinks).await.succeeded();
+        self.promote_sinks(&transaction, flushed).await?;
         drop(transaction);
-        self.set.end_transaction(directory).await;
+        self.end_transaction(directory).await;
         Ok(())
     }
 }

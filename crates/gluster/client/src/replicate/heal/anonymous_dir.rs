@@ -7,10 +7,11 @@ use gluster_format::{Gfid, ROOT, volfile};
 use uuid::Uuid;
 
 use super::vote::{holders, with_gfid};
-use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealEntry, HealJob, HealStatus, NameHeal};
+use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealEntry, HealJob, HealStatus};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, Inode, Readable};
+use crate::replicate::Replicate;
 use crate::replicate::{Loc, TransactionType};
 
 /// The most components of a path. Damaged gfid handles can form a cycle.
@@ -51,13 +52,13 @@ enum Parked {
     Nameless,
 }
 
-impl NameHeal<'_> {
-    pub fn is_anonymous_dir(self, directory: Gfid) -> bool {
-        self.set.self_heal.anonymous_dir.as_ref().is_some_and(|anonymous_dir| anonymous_dir.gfid == directory)
+impl Replicate {
+    pub fn is_anonymous_dir(&self, directory: Gfid) -> bool {
+        self.self_heal.anonymous_dir.as_ref().is_some_and(|anonymous_dir| anonymous_dir.gfid == directory)
     }
 
     /// Whether each of `bricks` has parked `directory` or one of its ancestors.
-    pub(in crate::replicate) async fn is_in_parked_tree(self, bricks: BrickSet, directory: Gfid) -> bool {
+    pub(in crate::replicate) async fn is_in_parked_tree(&self, bricks: BrickSet, directory: Gfid) -> bool {
         for brick in bricks.iter() {
             let mut at = directory;
             for _ in 0..DEPTH_MAX {
@@ -76,12 +77,12 @@ impl NameHeal<'_> {
 
     /// Makes sure that `sink` has the directory. If it is new there, the other bricks get it too, as with upstream.
     pub(super) async fn create_anonymous_dir(
-        self,
+        &self,
         sink: usize,
         anonymous_dir: &AnonymousInodeDir,
     ) -> Result<(), Errno> {
         if self.create_anonymous_dir_on(sink, anonymous_dir).await? {
-            for other in self.set.up().iter().filter(|other| *other != sink) {
+            for other in self.up().iter().filter(|other| *other != sink) {
                 // A brick that misses this gets the directory when it is a sink itself.
                 let _ = self.create_anonymous_dir_on(other, anonymous_dir).await;
             }
@@ -91,14 +92,14 @@ impl NameHeal<'_> {
 
     /// Returns whether the directory is new.
     async fn create_anonymous_dir_on(
-        self,
+        &self,
         member: usize,
         anonymous_dir: &AnonymousInodeDir,
     ) -> Result<bool, Errno> {
         let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(anonymous_dir.gfid))]);
         let name = anonymous_dir.name.as_bytes().into();
         let request = MkDir { parent: ROOT, mode: 0o755, name, xdata: xdata.clone(), ..MkDir::default() };
-        match self.set.brick(member).call(Request::MkDir(request)).await {
+        match self.brick(member).call(Request::MkDir(request)).await {
             // A crash may have left the directory without its gfid or handle. A lookup repairs that.
             Err(Errno::EXIST) => {
                 let request = Lookup {
@@ -107,7 +108,7 @@ impl NameHeal<'_> {
                     xdata,
                     ..Lookup::default()
                 };
-                self.set.brick(member).call(Request::Lookup(request)).await.map(|_| false)
+                self.brick(member).call(Request::Lookup(request)).await.map(|_| false)
             }
             made => made.map(|_| true),
         }
@@ -115,14 +116,13 @@ impl NameHeal<'_> {
 
     /// Links a file into the anonymous inode directory before it loses a name, if other bricks may have the
     /// file. Returns whether it has parked a file that had several names.
-    pub(super) async fn park(self, job: &HealJob<'_>, sink: usize, file: &BrickCopy) -> Result<bool, Errno> {
+    pub(super) async fn park(&self, job: &HealJob<'_>, sink: usize, file: &BrickCopy) -> Result<bool, Errno> {
         let gfid = file.attributes.gfid;
-        let Some(anonymous_dir) =
-            self.set.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
+        let Some(anonymous_dir) = self.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
         else {
             return Ok(false);
         };
-        let lookups = self.healer.lookup_copies(Loc::Inode(gfid)).await;
+        let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
         if lookups.iter().filter(|seen| !matches!(seen, Err(Errno::NOENT | Errno::STALE))).count() < 2 {
             return Ok(false);
         }
@@ -143,19 +143,18 @@ impl NameHeal<'_> {
 
     /// Prepares for creating the directory `gfid` again. The new copy takes over the gfid handle of a parked one,
     /// through which the handles of its subdirectories lead, so those are parked by themselves.
-    pub async fn park_subdirectories(self, gfid: Gfid) -> Result<(), Errno> {
-        let (Some(anonymous_dir), Ok(job)) = (&self.set.self_heal.anonymous_dir, self.healer.start_job(gfid))
+    pub async fn park_subdirectories(&self, gfid: Gfid) -> Result<(), Errno> {
+        let (Some(anonymous_dir), Ok(job)) = (&self.self_heal.anonymous_dir, self.start_heal_job(gfid))
         else {
             return Ok(());
         };
         let name = Uuid::from_bytes(gfid).to_string();
-        let parked = self.healer.lookup_copies(Loc::Name(anonymous_dir.gfid, name.as_bytes())).await;
+        let parked = self.lookup_copies(Loc::Name(anonymous_dir.gfid, name.as_bytes())).await;
         for brick in job.members.iter().filter(|brick| parked[*brick].is_ok()) {
-            let Ok(mut list) = self.set.brick(brick).open_directory(gfid).await else { continue };
+            let Ok(mut list) = self.brick(brick).open_directory(gfid).await else { continue };
             while let Ok(Some(names)) = list.next_names().await {
                 for name in names {
-                    if let Some(child) =
-                        with_gfid(&self.healer.lookup_copies(Loc::Name(gfid, &name)).await[brick])
+                    if let Some(child) = with_gfid(&self.lookup_copies(Loc::Name(gfid, &name)).await[brick])
                         && child.kind() == DIRECTORY
                         && self
                             .rename_on(&job, brick, (gfid, &name), (anonymous_dir.gfid, &parked_name(child)))
@@ -173,30 +172,25 @@ impl NameHeal<'_> {
     /// Prepares the removal of one of a file's names. If the bricks with good data have missed a hard link, they would
     /// lose the file and leave that link with stale copies, so one of them parks it, or else gets the link.
     /// If the file `is_replaced`, its name is first made durable on the bricks that have missed an fsync of it.
-    pub async fn prepare_removal(self, file: &Inode, is_replaced: bool) -> Result<(), Errno> {
-        let is_whole =
-            |known: Readable| known.data == self.set.data_bricks() && self.set.up() == self.set.all();
-        if self.set.replica_count() == 1 || file.readable(self.set.index).is_none_or(is_whole) {
+    pub async fn prepare_removal(&self, file: &Inode, is_replaced: bool) -> Result<(), Errno> {
+        let is_whole = |known: Readable| known.data == self.data_bricks() && self.up() == self.all();
+        if self.replica_count() == 1 || file.readable(self.index).is_none_or(is_whole) {
             return Ok(());
         }
-        let lookups = Box::pin(self.healer.lookup_copies(Loc::Inode(file.gfid))).await;
+        let lookups = Box::pin(self.lookup_copies(Loc::Inode(file.gfid))).await;
         let copies = || lookups.iter().flatten();
         let good = || {
             let unblamed = self
-                .set
                 .data_bricks()
                 .iter()
                 .filter(|brick| !copies().any(|it| it.blames(*brick, TransactionType::Data)));
             unblamed.filter_map(|brick| Some((brick, lookups.get(brick)?.as_ref().ok()?)))
         };
         if is_replaced {
-            let stale = self
-                .set
-                .up()
-                .iter()
-                .filter(|brick| copies().any(|it| it.blames(*brick, TransactionType::Data)));
+            let stale =
+                self.up().iter().filter(|brick| copies().any(|it| it.blames(*brick, TransactionType::Data)));
             let flush = |_| Request::Fsync(Fsync { gfid: file.gfid, fd: ANONYMOUS_FD, ..Fsync::default() });
-            self.set.call(stale.collect(), &self.set.healer_caller(), &[], flush).await;
+            self.call(stale.collect(), &self.healer_caller(), &[], flush).await;
         }
         let has_missed_link =
             copies().any(|it| it.attributes.nlink > 1) && good().all(|(_, it)| it.attributes.nlink == 1);
@@ -208,9 +202,9 @@ impl NameHeal<'_> {
             return Err(Errno::NOTCONN);
         }
         if let Some((brick, copy)) = good().next().filter(|_| has_missed_link)
-            && let Ok(job) = self.healer.start_job(file.gfid)
+            && let Ok(job) = self.start_heal_job(file.gfid)
         {
-            match self.set.self_heal.uses_anonymous_inodes() {
+            match self.self_heal.uses_anonymous_inodes() {
                 true => drop(Box::pin(self.park(&job, brick, copy)).await?),
                 false => Box::pin(self.heal_missed_link(brick, file.gfid)).await?,
             }
@@ -220,18 +214,18 @@ impl NameHeal<'_> {
 
     /// Removes the parked name of a file that has a proper one again, or that an administrator has given up. Parked
     /// on several bricks, it would be kept as the victim of an interrupted rename.
-    pub(super) async fn unpark(self, sink: usize, file: &BrickCopy) {
-        if let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir {
-            self.set.brick(sink).remove_internal_entry(anonymous_dir.gfid, &parked_name(file), false).await;
+    pub(super) async fn unpark(&self, sink: usize, file: &BrickCopy) {
+        if let Some(anonymous_dir) = &self.self_heal.anonymous_dir {
+            self.brick(sink).remove_internal_entry(anonymous_dir.gfid, &parked_name(file), false).await;
         }
     }
 
     /// Unparks a file that has just lost one of several names on `sink`, if the connected bricks agree on another. The parked
     /// name would otherwise keep the file after its removal.
-    pub(super) async fn unpark_if_named(self, job: &HealJob<'_>, sink: usize, file: &BrickCopy) {
+    pub(super) async fn unpark_if_named(&self, job: &HealJob<'_>, sink: usize, file: &BrickCopy) {
         if let Some((parent, name)) = self.locate(sink, file.attributes.gfid).await
             && !self.is_anonymous_dir(parent)
-            && holders(&self.healer.lookup_copies(Loc::Name(parent, &name)).await, file.attributes.gfid)
+            && holders(&self.lookup_copies(Loc::Name(parent, &name)).await, file.attributes.gfid)
                 == job.members
         {
             self.unpark(sink, file).await;
@@ -243,10 +237,10 @@ impl NameHeal<'_> {
     ///
     /// # Errors
     /// ENOTCONN if the brick disconnects.
-    pub(super) async fn name_parked_inodes(self, member: usize) -> Result<(), Errno> {
-        let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir else { return Ok(()) };
-        for (_, gfid) in self.set.brick(member).parked_inodes(anonymous_dir.gfid).await? {
-            let lookups = self.healer.lookup_copies(Loc::Inode(gfid)).await;
+    pub(super) async fn name_parked_inodes(&self, member: usize) -> Result<(), Errno> {
+        let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return Ok(()) };
+        for (_, gfid) in self.brick(member).parked_inodes(anonymous_dir.gfid).await? {
+            let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
             if lookups[member].as_ref().is_ok_and(|own| own.kind() == DIRECTORY || own.attributes.nlink == 1)
             {
                 for holder in (0..lookups.len()).filter(|at| *at != member && lookups[*at].is_ok()) {
@@ -264,13 +258,13 @@ impl NameHeal<'_> {
     ///
     /// # Errors
     /// ENOTCONN if the brick disconnects.
-    pub async fn clean_anonymous_dir(self, member: usize, is_idle: bool) -> Result<u64, Errno> {
-        let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir else { return Ok(0) };
+    pub async fn clean_anonymous_dir(&self, member: usize, is_idle: bool) -> Result<u64, Errno> {
+        let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return Ok(0) };
         let mut nameless = 0;
-        for (name, gfid) in self.set.brick(member).parked_inodes(anonymous_dir.gfid).await? {
+        for (name, gfid) in self.brick(member).parked_inodes(anonymous_dir.gfid).await? {
             match self.parked_state(member, gfid, (anonymous_dir.gfid, &name)).await {
                 Parked::Nameless => {
-                    let (brick, directory) = (&self.set.self_heal.children[member], &anonymous_dir.name);
+                    let (brick, directory) = (&self.self_heal.children[member], &anonymous_dir.name);
                     let gfid = Uuid::from_bytes(gfid);
                     tracing::warn!(
                         brick,
@@ -279,10 +273,7 @@ impl NameHeal<'_> {
                     nameless += 1;
                 }
                 Parked::Spare { is_directory, is_last_copy } if is_idle || is_last_copy && !is_directory => {
-                    self.set
-                        .brick(member)
-                        .remove_internal_entry(anonymous_dir.gfid, &name, is_directory)
-                        .await;
+                    self.brick(member).remove_internal_entry(anonymous_dir.gfid, &name, is_directory).await;
                 }
                 Parked::Spare { .. } | Parked::Needed => {}
             }
@@ -292,12 +283,12 @@ impl NameHeal<'_> {
 
     /// Reports the inodes that a brick keeps without a name, with their paths below its root.
     pub(super) async fn report_nameless(
-        self,
+        &self,
         member: usize,
         mut report: impl FnMut(HealEntry),
     ) -> Result<(), Errno> {
-        let Some(anonymous_dir) = &self.set.self_heal.anonymous_dir else { return Ok(()) };
-        for (name, gfid) in self.set.brick(member).parked_inodes(anonymous_dir.gfid).await? {
+        let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return Ok(()) };
+        for (name, gfid) in self.brick(member).parked_inodes(anonymous_dir.gfid).await? {
             if self.parked_state(member, gfid, (anonymous_dir.gfid, &name)).await == Parked::Nameless {
                 let path = [b"/", anonymous_dir.name.as_bytes(), b"/", &name].concat();
                 report(HealEntry { gfid, path, status: HealStatus::Nameless });
@@ -306,8 +297,8 @@ impl NameHeal<'_> {
         Ok(())
     }
 
-    async fn parked_state(self, member: usize, gfid: Gfid, (directory, name): (Gfid, &[u8])) -> Parked {
-        let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
+    async fn parked_state(&self, member: usize, gfid: Gfid, (directory, name): (Gfid, &[u8])) -> Parked {
+        let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let is_unsure = |seen: &Result<BrickCopy, Errno>| {
             seen.as_ref().is_err_and(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
         };
@@ -318,7 +309,7 @@ impl NameHeal<'_> {
             return Parked::Spare { is_directory, is_last_copy };
         }
         // An interrupted unlink leaves a file with only its gfid handle.
-        let parked = self.healer.lookup_copies(Loc::Name(directory, name)).await;
+        let parked = self.lookup_copies(Loc::Name(directory, name)).await;
         let is_named = |(copy, parked): (&Result<BrickCopy, Errno>, &Result<BrickCopy, Errno>)| {
             copy.as_ref().is_ok_and(|copy| links(copy) > u32::from(parked.is_ok()))
         };

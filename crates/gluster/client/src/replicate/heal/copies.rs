@@ -7,11 +7,12 @@ use gluster_format::fop::{PrePost, Reply};
 use gluster_format::iatt::Iatt;
 use gluster_format::{bitrot, brick, quota};
 
-use super::{Healer, tombstones};
+use super::tombstones;
 use crate::brick_set::BrickSet;
 use crate::inode::{is_link, kind};
 use crate::keys::DIRTY;
 use crate::layout::LINK;
+use crate::replicate::Replicate;
 use crate::replicate::{Loc, TransactionType};
 use crate::{RawReply, Result};
 
@@ -94,34 +95,34 @@ pub(super) fn differ<'a, K: PartialEq>(
     among.iter().zip(among.iter().skip(1)).any(|(a, b)| key(&copies[a]) != key(&copies[b]))
 }
 
-impl Healer<'_> {
+impl Replicate {
     /// Looks up a name or gfid on every brick, with all xattrs. The results are indexed by replica. Also
     /// feeds the round-trip time to the throttle.
-    pub(super) async fn lookup_copies(self, place: Loc<'_>) -> Vec<Result<BrickCopy>> {
-        let mut xdata = self.set.lookup_xdata.clone();
+    pub(super) async fn lookup_copies(&self, place: Loc<'_>) -> Vec<Result<BrickCopy>> {
+        let mut xdata = self.lookup_xdata.clone();
         xdata.push(&b"list-xattr"[..], Value::Int(1));
         xdata.push(&b"gfidless-lookup"[..], Value::Int(1));
-        let start = self.set.clock();
+        let start = self.clock();
         let replies = self.lookup_copies_with(place, xdata).await;
         if replies.iter().any(Result::is_ok)
-            && let Some(round_trip) = self.set.clock().checked_sub(start)
+            && let Some(round_trip) = self.clock().checked_sub(start)
         {
-            self.set.self_heal.throttle.lock().observe(round_trip);
+            self.self_heal.throttle.lock().observe(round_trip);
         }
         replies
     }
 
     pub(super) async fn lookup_copies_with(
-        self,
+        &self,
         place: Loc<'_>,
         xdata: Dict<'static>,
     ) -> Vec<Result<BrickCopy>> {
         let request = |_| place.request(xdata.clone());
-        let replies = self.set.call(self.set.all(), &self.set.healer_caller(), &[], request).await;
+        let replies = self.call(self.all(), &self.healer_caller(), &[], request).await;
         replies.all.into_iter().map(|(_, reply)| self.decode_copy(&reply?)).collect()
     }
 
-    pub(super) fn decode_copy(self, answer: &RawReply) -> Result<BrickCopy> {
+    pub(super) fn decode_copy(&self, answer: &RawReply) -> Result<BrickCopy> {
         let (Reply { xdata, body, .. }, _) = answer.decode::<Reply<'_, PrePost>>()?;
         let shared = xdata.pairs.iter().filter(|(name, _)| !is_brick_local(name));
         let xattrs = shared.filter_map(|(name, value)| Some((name.to_vec(), value.as_bytes()?.to_vec())));
@@ -130,9 +131,9 @@ impl Healer<'_> {
         let is_locked = |domain| xdata.number(lock_count_key(domain)).is_some_and(|count| count > 0);
         Ok(BrickCopy {
             is_damaged: xdata.contains(bitrot::DAMAGED),
-            has_writer: is_locked(&self.set.name),
-            has_healer: is_locked(&self.set.self_heal.domain),
-            pending: self.set.bricks.iter().map(|brick| counts(xdata.get(&brick.pending_key))).collect(),
+            has_writer: is_locked(&self.name),
+            has_healer: is_locked(&self.self_heal.domain),
+            pending: self.bricks.iter().map(|brick| counts(xdata.get(&brick.pending_key))).collect(),
             dirty: counts(xdata.get(DIRTY)),
             xattrs: xattrs.collect(),
             tombstones: tombstones.map(|name| name.to_vec()).collect(),

@@ -26,10 +26,10 @@ impl DataHeal<'_> {
         if !blamed(&copies, TransactionType::Metadata).is_empty() {
             job.metadata().heal().await?;
         }
-        let heal_lock = self.set.locker().contend(job.members, job.healers_lock()).await?;
+        let heal_lock = self.set.contend_for_lock(job.members, job.healers_lock()).await?;
         let discard = job.with_lock(job.range_lock(METADATA_START, 0), Box::pin(self.discard_locked(source)));
         let discarded = job.with_lock(job.range_lock(0, 0), discard).await;
-        self.set.locker().unlock(heal_lock);
+        self.set.unlock(heal_lock);
         discarded
     }
 
@@ -56,7 +56,6 @@ impl DataHeal<'_> {
                 let count = copies[accuser].pending(other)[DATA as usize];
                 job.check_connections()?;
                 self.set
-                    .healer()
                     .add_blame(accuser, job.gfid, &[DATA], count.wrapping_neg(), BrickSet::one(other))
                     .await?;
             }
@@ -92,7 +91,7 @@ impl DataHeal<'_> {
             for counter in self.set.transaction_types(FILE) {
                 let unblamed = damaged.filter(|sink| !copies[accuser].blames(*sink, *counter));
                 job.check_connections()?;
-                self.set.healer().add_blame(accuser, job.gfid, &[*counter], 1, unblamed).await?;
+                self.set.add_blame(accuser, job.gfid, &[*counter], 1, unblamed).await?;
             }
         }
         for sink in damaged.iter() {

@@ -58,7 +58,7 @@ impl CopyResult {
 impl DataHeal<'_> {
     /// Heals a file's data. Clears `needs_metadata` if it healed the metadata under the same lock.
     pub(super) async fn heal(self, needs_metadata: &mut bool) -> Result<HealOutcome> {
-        let heal_lock = self.set.locker().contend(self.job.members, self.job.healers_lock()).await?;
+        let heal_lock = self.set.contend_for_lock(self.job.members, self.job.healers_lock()).await?;
         let (mut large, with_metadata) = (None, *needs_metadata);
         let begin = async {
             let Some(mut plan) = self.plan().await? else { return Ok(HealOutcome::InUse) };
@@ -81,7 +81,7 @@ impl DataHeal<'_> {
         if let Some(plan) = large {
             healed = self.copy_large(&plan).await;
         }
-        self.set.locker().unlock(heal_lock);
+        self.set.unlock(heal_lock);
         healed
     }
 
@@ -137,7 +137,7 @@ impl DataHeal<'_> {
         // A damaged copy can be neither source nor sink.
         ensure(copies.iter().all(|copy| !copy.is_damaged), Errno::AGAIN)?;
         let sources = self.sources(&copies);
-        let nearest = self.set.reader().nearest(sources.intersection(self.set.data_bricks()));
+        let nearest = self.set.nearest_bricks(sources.intersection(self.set.data_bricks()));
         let source = nearest.iter().next().ok_or(self.job.no_source())?;
         let sinks = self.job.members.difference(sources);
         let mut plan = DataHealPlan { copies, source, sinks, short: BrickSet::NONE };
@@ -195,7 +195,7 @@ impl DataHeal<'_> {
         for accuser in self.job.members.iter() {
             let filled = plan.short.filter(|sink| plan.copies[accuser].blames(*sink, TransactionType::Data));
             self.job.check_connections()?;
-            self.set.healer().add_blame(accuser, self.job.gfid, &[TransactionType::Data], -1, filled).await?;
+            self.set.add_blame(accuser, self.job.gfid, &[TransactionType::Data], -1, filled).await?;
         }
         plan.copies = self.job.inspect().await?;
         Ok(())
@@ -212,7 +212,7 @@ impl DataHeal<'_> {
             if blocks.is_empty() {
                 break;
             }
-            for block in self.set.healer().throttled(blocks, BLOCK_WEIGHT).await {
+            for block in self.set.throttled(blocks, BLOCK_WEIGHT).await {
                 let CopyResult { bytes, failed } = block?;
                 copied = CopyResult { bytes: copied.bytes + bytes, failed: copied.failed.union(failed) };
             }

@@ -11,30 +11,29 @@ use rustc_hash::FxBuildHasher;
 use uuid::Uuid;
 
 use super::direction::Direction;
-use super::{
-    ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, ENTRY_CHANGES_INDEX, HealJob, HealOutcome, NameHeal, blamed,
-};
+use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, ENTRY_CHANGES_INDEX, HealJob, HealOutcome, blamed};
 use crate::brick_set::BrickSet;
 use crate::errno::{ensure, optional};
 use crate::inode::DIRECTORY;
+use crate::replicate::Replicate;
 use crate::replicate::{Loc, Lock, TransactionType};
 use crate::{Errno, Result};
 
 /// The XATTROP xdata key that makes a brick purge the directory's granular index once its changelog is zero.
 const PURGE_INDEX_KEY: &str = "glusterfs.xattrop-purge-index";
 
-impl NameHeal<'_> {
-    pub(super) async fn heal_entries(self, job: &HealJob<'_>) -> Result<HealOutcome> {
-        let lock = Lock::Entry { domain: &self.set.self_heal.domain, directory: job.gfid, name: b"" };
-        let heal_lock = self.set.locker().contend(job.members, lock).await?;
+impl Replicate {
+    pub(super) async fn heal_entries(&self, job: &HealJob<'_>) -> Result<HealOutcome> {
+        let lock = Lock::Entry { domain: &self.self_heal.domain, directory: job.gfid, name: b"" };
+        let heal_lock = self.contend_for_lock(job.members, lock).await?;
         let healed = self.heal_entries_locked(job).await;
-        self.set.locker().unlock(heal_lock);
+        self.unlock(heal_lock);
         healed
     }
 
     /// The bricks that are sources for a directory's entries. If all are blamed, all are sources and their
     /// entries are merged; that fails with ENOTCONN unless every brick is connected.
-    pub(super) fn entry_sources(self, job: &HealJob<'_>, copies: &[BrickCopy]) -> Result<BrickSet> {
+    pub(super) fn entry_sources(&self, job: &HealJob<'_>, copies: &[BrickCopy]) -> Result<BrickSet> {
         let Direction { sources, rivals, .. } = job.direction(copies, TransactionType::Entry);
         let sources = if sources.is_empty() { job.members } else { sources.union(rivals) };
         if job.is_partial() && sources == job.members { Err(Errno::NOTCONN) } else { Ok(sources) }
@@ -42,17 +41,17 @@ impl NameHeal<'_> {
 
     /// Fails with ENOTEMPTY if a directory needs healing, and has entries in a good copy or in too many for a quorum.
     /// Its removal would take effect on only some bricks.
-    pub async fn check_removable(self, directory: Gfid) -> Result<()> {
-        let copies = self.healer.lookup_copies(Loc::Inode(directory)).await;
+    pub async fn check_removable(&self, directory: Gfid) -> Result<()> {
+        let copies = self.lookup_copies(Loc::Inode(directory)).await;
         let is_blamed =
             |brick: usize| copies.iter().flatten().any(|it| it.blames(brick, TransactionType::Entry));
         let is_dirty = copies.iter().flatten().any(|it| it.dirty[TransactionType::Entry as usize] != 0);
-        if !is_dirty && !self.set.all().iter().any(is_blamed) {
+        if !is_dirty && !self.all().iter().any(is_blamed) {
             return Ok(());
         }
         let mut occupied = BrickSet::NONE;
-        for brick in self.set.all().iter().filter(|brick| copies[*brick].is_ok()) {
-            let mut list = self.set.brick(brick).open_directory(directory).await?;
+        for brick in self.all().iter().filter(|brick| copies[*brick].is_ok()) {
+            let mut list = self.brick(brick).open_directory(directory).await?;
             while let Some(names) = list.next_names().await? {
                 if !names.is_empty() {
                     occupied = occupied.with(brick);
@@ -60,19 +59,19 @@ impl NameHeal<'_> {
                 }
             }
         }
-        if !occupied.iter().all(is_blamed) || !self.set.has_quorum(self.set.all().difference(occupied)) {
+        if !occupied.iter().all(is_blamed) || !self.has_quorum(self.all().difference(occupied)) {
             return Err(Errno::NOTEMPTY);
         }
-        ensure(self.set.has_quorum(self.set.up().difference(occupied)), Errno::NOTCONN)
+        ensure(self.has_quorum(self.up().difference(occupied)), Errno::NOTCONN)
     }
 
-    async fn heal_entries_locked(self, job: &HealJob<'_>) -> Result<HealOutcome> {
+    async fn heal_entries_locked(&self, job: &HealJob<'_>) -> Result<HealOutcome> {
         let directory = job.gfid;
         let copies = job.with_lock(job.name_lock(b""), job.inspect()).await?;
         let sources = self.entry_sources(job, &copies)?;
         // A data count on a directory means that the granular index is incomplete. So may be the connected
         // bricks' indices while a brick is down.
-        let is_full = !self.set.has_granular_entry_heal
+        let is_full = !self.has_granular_entry_heal
             || job.is_partial()
             || !blamed(&copies, TransactionType::Data).is_empty();
         match self.heal_names(job, sources, is_full).await {
@@ -84,7 +83,7 @@ impl NameHeal<'_> {
         // Flush first: a sink must not lose its new entries in a power failure once it is unblamed. A sink
         // that disconnects here fails the job later.
         let flush = |_| Request::FsyncDir(Fsync { gfid: directory, fd: ANONYMOUS_FD, ..Fsync::default() });
-        self.set.call(job.members.difference(sources), &self.set.healer_caller(), &[], flush).await;
+        self.call(job.members.difference(sources), &self.healer_caller(), &[], flush).await;
         let finish = async {
             let now = job.inspect().await?;
             if let Some(source) = sources.iter().max_by_key(|replica| now[*replica].mtime()) {
@@ -106,13 +105,13 @@ impl NameHeal<'_> {
 
     /// Heals all names of a directory if its copies list different ones. An interrupted operation leaves no mark if
     /// all bricks were connected. Does nothing while one is not.
-    pub async fn heal_unmarked_names(self, directory: Gfid) -> Result<()> {
-        let Some(job) = self.healer.start_job(directory).ok().filter(|job| !job.is_partial()) else {
+    pub async fn heal_unmarked_names(&self, directory: Gfid) -> Result<()> {
+        let Some(job) = self.start_heal_job(directory).ok().filter(|job| !job.is_partial()) else {
             return Ok(());
         };
         let mut sums = BTreeSet::new();
         for member in job.members.iter() {
-            let Some(mut list) = optional(self.set.brick(member).open_directory(directory).await)? else {
+            let Some(mut list) = optional(self.brick(member).open_directory(directory).await)? else {
                 return Ok(());
             };
             let mut sum: u64 = 0;
@@ -132,7 +131,7 @@ impl NameHeal<'_> {
 
     /// Heals every name that any brick lists, or has in its granular index. A failure on one name does not
     /// stop the others.
-    async fn heal_names(self, job: &HealJob<'_>, sources: BrickSet, is_full: bool) -> Result<()> {
+    async fn heal_names(&self, job: &HealJob<'_>, sources: BrickSet, is_full: bool) -> Result<()> {
         let mut outcome = Ok(());
         // Sinks first: an inode that they must unlink may have another name on the sources.
         for member in job.members.difference(sources).iter().chain(sources.iter()) {
@@ -140,18 +139,18 @@ impl NameHeal<'_> {
             if !is_full && index.is_none() {
                 continue;
             }
-            let mut list = self.set.brick(member).open_directory(index.unwrap_or(job.gfid)).await?;
+            let mut list = self.brick(member).open_directory(index.unwrap_or(job.gfid)).await?;
             while let Some(names) = list.next_names().await? {
                 let steps: Vec<_> =
-                    names.into_iter().map(|name| self.heal_listed(job, member, index, name)).collect();
-                outcome = self.healer.throttled(steps, 1).await.into_iter().fold(outcome, Result::and);
+                    names.into_iter().map(|name| self.heal_listed_names(job, member, index, name)).collect();
+                outcome = self.throttled(steps, 1).await.into_iter().fold(outcome, Result::and);
             }
         }
         outcome
     }
 
-    async fn heal_listed(
-        self,
+    async fn heal_listed_names(
+        &self,
         job: &HealJob<'_>,
         member: usize,
         index: Option<Gfid>,
@@ -165,7 +164,7 @@ impl NameHeal<'_> {
             self.heal_name_locked(job, &name, None).await.map_err(|why| why.errno())?;
             // Remove the index entry under the lock, so that a later change of the name stays recorded.
             if let Some(index) = index {
-                self.set.brick(member).remove_internal_entry(index, &name, false).await;
+                self.brick(member).remove_internal_entry(index, &name, false).await;
             }
             Ok(())
         };
@@ -173,13 +172,13 @@ impl NameHeal<'_> {
     }
 
     /// The gfid of a brick's granular index for `directory`, if the brick has one.
-    pub(super) async fn granular_index(self, member: usize, directory: Gfid) -> Result<Option<Gfid>> {
-        let parent = self.set.brick(member).index_gfid(ENTRY_CHANGES_INDEX).await?;
+    pub(super) async fn granular_index(&self, member: usize, directory: Gfid) -> Result<Option<Gfid>> {
+        let parent = self.brick(member).index_gfid(ENTRY_CHANGES_INDEX).await?;
         let name = Uuid::from_bytes(directory).to_string();
         let request = |_| Loc::Name(parent, name.as_bytes()).request(Dict::default());
         let one = BrickSet::one(member);
-        match self.set.call(one, &self.set.healer_caller(), &[], request).await.into_best(one) {
-            Ok(answer) => Ok(Some(self.healer.decode_copy(&answer)?.attributes.gfid)),
+        match self.call(one, &self.healer_caller(), &[], request).await.into_best(one) {
+            Ok(answer) => Ok(Some(self.decode_copy(&answer)?.attributes.gfid)),
             Err(Errno::NOENT) => Ok(None),
             Err(errno) => Err(errno),
         }

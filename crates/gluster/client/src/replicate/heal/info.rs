@@ -7,9 +7,10 @@ use uuid::Uuid;
 
 use super::copies::lock_count_key;
 use super::job::blamed;
-use super::{BrickCopy, Crawler, DIRTY_INDEX};
+use super::{BrickCopy, DIRTY_INDEX};
 use crate::brick_set::BrickSet;
 use crate::healer_client::PENDING_INDEX;
+use crate::replicate::Replicate;
 use crate::replicate::{Loc, TransactionType};
 use crate::{Errno, Result};
 
@@ -38,12 +39,12 @@ pub struct HealEntry {
     pub status: HealStatus,
 }
 
-impl Crawler<'_> {
+impl Replicate {
     /// Reports each inode in a brick's indices that needs healing. Fails with ENOTCONN if the brick
     /// disconnects.
-    pub async fn heal_info(self, member: usize, mut report: impl FnMut(HealEntry)) -> Result<()> {
+    pub async fn heal_info(&self, member: usize, mut report: impl FnMut(HealEntry)) -> Result<()> {
         for index_key in [PENDING_INDEX, DIRTY_INDEX] {
-            let Some(mut list) = self.set.brick(member).open_index(index_key).await? else { continue };
+            let Some(mut list) = self.brick(member).open_index(index_key).await? else { continue };
             let index = list.gfid();
             while let Some(names) = list.next_names().await? {
                 let gfids = names.iter().filter_map(|name| Uuid::try_parse_ascii(name).ok());
@@ -55,42 +56,42 @@ impl Crawler<'_> {
                 }
             }
         }
-        self.set.names().report_nameless(member, report).await
+        self.report_nameless(member, report).await
     }
 
     async fn heal_entry(
-        self,
+        &self,
         member: usize,
         index: Gfid,
         gfid: Gfid,
         is_of_dirty_index: bool,
     ) -> Option<HealEntry> {
-        let mut xdata = self.set.lookup_xdata.clone();
+        let mut xdata = self.lookup_xdata.clone();
         xdata.push(&b"glusterfs.multi-dom-lk-cnt-req"[..], Value::Uint(1));
-        for domain in [&self.set.name, &self.set.self_heal.domain] {
+        for domain in [&self.name, &self.self_heal.domain] {
             xdata.push(lock_count_key(domain).into_bytes(), Value::Uint(1));
         }
-        let replies = self.healer.lookup_copies_with(Loc::Inode(gfid), xdata).await;
+        let replies = self.lookup_copies_with(Loc::Inode(gfid), xdata).await;
         if matches!(replies[member], Err(Errno::NOENT | Errno::STALE)) {
             // The inode was removed. Without a self-heal daemon its entry would stay forever.
             let name = Uuid::from_bytes(gfid).to_string();
-            self.set.brick(member).remove_internal_entry(index, name.as_bytes(), false).await;
+            self.brick(member).remove_internal_entry(index, name.as_bytes(), false).await;
         }
         replies[member].as_ref().ok()?;
-        let present = self.set.all().filter(|replica| replies[*replica].is_ok());
+        let present = self.all().filter(|replica| replies[*replica].is_ok());
         let copies: Vec<BrickCopy> = replies.into_iter().map(Result::unwrap_or_default).collect();
-        let counters = self.healer.needed_heals(&copies, present);
+        let counters = self.needed_heals(&copies, present);
         let is_pending = counters.iter().any(|counter| !blamed(&copies, *counter).is_empty());
         // An inode with a pending count is listed from the pending index instead.
         if is_pending && is_of_dirty_index {
             return None;
         }
         let status = self.heal_status(&copies, present, &counters, is_pending)?;
-        Some(HealEntry { gfid, path: self.set.brick(member).path(gfid).await, status })
+        Some(HealEntry { gfid, path: self.brick(member).path(gfid).await, status })
     }
 
     fn heal_status(
-        self,
+        &self,
         copies: &[BrickCopy],
         present: BrickSet,
         counters: &[TransactionType],
@@ -99,15 +100,15 @@ impl Crawler<'_> {
         if counters.is_empty() {
             return None;
         }
-        if present != self.set.all() {
+        if present != self.all() {
             return Some(HealStatus::Pending);
         }
         let is_split = |counter: &TransactionType| {
-            let sources = self.healer.direction(copies, *counter).sources;
+            let sources = self.heal_direction(copies, *counter).sources;
             // A directory whose copies are all blamed alike is merged, as in any entry split-brain.
             sources.is_empty()
                 || *counter == TransactionType::Entry
-                    && sources.intersection(blamed(copies, *counter)) == self.set.all()
+                    && sources.intersection(blamed(copies, *counter)) == self.all()
         };
         if counters.iter().any(is_split) || copies.iter().any(|other| other.kind() != copies[0].kind()) {
             return Some(HealStatus::SplitBrain);

@@ -6,7 +6,7 @@ use gluster_format::fop::{ANONYMOUS_FD, Fsync, LockKind, Request, SetAttr, Xattr
 use gluster_format::iatt::Iatt;
 
 use super::direction::{Direction, PendingMatrix};
-use super::{BrickCopy, DataHeal, Healer, MetadataHeal, SET_TIMES, changelog_value};
+use super::{BrickCopy, DataHeal, MetadataHeal, SET_TIMES, changelog_value};
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::healer_client::Dentry;
@@ -66,21 +66,21 @@ pub(super) fn blamed(copies: &[BrickCopy], counter: TransactionType) -> BrickSet
     (0..copies.len()).filter(|replica| copies.iter().any(|by| by.blames(*replica, counter))).collect()
 }
 
-impl<'s> Healer<'s> {
-    pub fn can_heal(self) -> bool {
-        is_enough(self.set, self.set.up())
+impl Replicate {
+    pub fn can_heal(&self) -> bool {
+        is_enough(self, self.up())
     }
 
     /// Starts a heal of `gfid` on the connected bricks. Fails with ENOTCONN if there are too few.
-    pub(super) fn start_job(self, gfid: Gfid) -> Result<HealJob<'s>> {
-        let connections = self.set.snapshot_connections().connections;
-        let members = self.set.all().filter(|replica| connections[*replica].is_some());
-        ensure(is_enough(self.set, members), Errno::NOTCONN)?;
-        let absent = self.set.all().difference(members);
-        Ok(HealJob { set: self.set, gfid, members, absent, connections, locked_names: Vec::new() })
+    pub(super) fn start_heal_job<'s>(&'s self, gfid: Gfid) -> Result<HealJob<'s>> {
+        let connections = self.snapshot_connections().connections;
+        let members = self.all().filter(|replica| connections[*replica].is_some());
+        ensure(is_enough(self, members), Errno::NOTCONN)?;
+        let absent = self.all().difference(members);
+        Ok(HealJob { set: self, gfid, members, absent, connections, locked_names: Vec::new() })
     }
 
-    pub(super) fn direction(self, copies: &[BrickCopy], counter: TransactionType) -> Direction {
+    pub(super) fn heal_direction(&self, copies: &[BrickCopy], counter: TransactionType) -> Direction {
         let row =
             |by: &BrickCopy| (0..copies.len()).map(|replica| by.pending(replica)[counter as usize]).collect();
         let dirty = copies.iter().map(|copies| copies.dirty[counter as usize]).collect();
@@ -91,27 +91,27 @@ impl<'s> Healer<'s> {
         };
         let unfilled: BrickSet = (0..copies.len()).filter(is_unfilled).collect();
         PendingMatrix { pending: copies.iter().map(row).collect(), dirty, unfilled }
-            .direction(|accusers| self.set.quorum_count() > 0 && !self.set.has_quorum(accusers))
+            .direction(|accusers| self.quorum_count() > 0 && !self.has_quorum(accusers))
     }
 
     /// Adds zero to a changelog, which makes the brick add a missing index entry or drop a stale one. After a
     /// failure, the next crawl or lookup tries again.
-    pub(super) async fn update_index(self, on: usize, gfid: Gfid) {
+    pub(super) async fn update_index(&self, on: usize, gfid: Gfid) {
         let _ = self.add_blame(on, gfid, &[], 0, BrickSet::NONE).await;
     }
 
     /// Adds `by` to the pending counts that the brick `on` holds against the bricks `whom`.
     pub(super) async fn add_blame(
-        self,
+        &self,
         on: usize,
         gfid: Gfid,
         counters: &[TransactionType],
         by: i32,
         whom: BrickSet,
     ) -> Result<()> {
-        let values = self.set.changelog_delta(counters, 0, by, whom);
+        let values = self.changelog_delta(counters, 0, by, whom);
         let request = Request::XattrOp(XattrOp { gfid, values, ..XattrOp::default() });
-        self.set.brick(on).call(request).await.map(drop)
+        self.brick(on).call(request).await.map(drop)
     }
 }
 
@@ -159,16 +159,16 @@ impl HealJob<'_> {
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         self.check_connections()?;
-        let held = self.set.locker().lock_on(self.members, lock).await?;
+        let held = self.set.lock_on(self.members, lock).await?;
         let outcome = work.await;
-        self.set.locker().unlock(held);
+        self.set.unlock(held);
         outcome
     }
 
     /// Looks up each brick's copy of the job's inode, by replica index. A disconnected brick gets an empty
     /// copy, which blames no brick.
     pub(super) async fn inspect(&self) -> Result<Vec<BrickCopy>> {
-        let replies = self.set.healer().lookup_copies(Loc::Inode(self.gfid)).await;
+        let replies = self.set.lookup_copies(Loc::Inode(self.gfid)).await;
         self.check_connections()?;
         let reply =
             |(replica, reply)| if self.absent.contains(replica) { Ok(BrickCopy::default()) } else { reply };
@@ -178,7 +178,7 @@ impl HealJob<'_> {
     /// While a brick is down, only unblamed bricks are sources, and interrupted transactions wait for it.
     pub(super) fn direction(&self, copies: &[BrickCopy], counter: TransactionType) -> Direction {
         if !self.is_partial() {
-            return self.set.healer().direction(copies, counter);
+            return self.set.heal_direction(copies, counter);
         }
         let sinks = self.members.intersection(blamed(copies, counter));
         let (sources, witness) = (self.members.difference(sinks), vec![0; copies.len()]);
@@ -202,7 +202,7 @@ impl HealJob<'_> {
             let unblamed = sinks.filter(|sink| !copies[source].blames(*sink, counter));
             if !unblamed.is_empty() {
                 self.check_connections()?;
-                self.set.healer().add_blame(source, self.gfid, &[counter], 1, unblamed).await?;
+                self.set.add_blame(source, self.gfid, &[counter], 1, unblamed).await?;
                 unblamed.iter().for_each(|sink| copies[source].pending[sink][counter as usize] = 1);
             }
         }

@@ -7,10 +7,11 @@ use gluster_format::fop::{MkDir, Request};
 use gluster_format::iatt::Iatt;
 
 use super::vote::{holders, with_gfid};
-use super::{ALL_KINDS, BrickCopy, HealJob, NameHeal, Resolution, ResolveError, SplitBrainResolver};
+use super::{ALL_KINDS, BrickCopy, HealJob, Resolution, ResolveError};
 use crate::errno::ensure;
 use crate::inode::DIRECTORY;
 use crate::replicate::Loc;
+use crate::replicate::Replicate;
 use crate::{Errno, Result};
 
 /// A directory that has to give way to another inode.
@@ -24,25 +25,24 @@ pub struct LosingDirectory<'a> {
     pub winner: Gfid,
 }
 
-impl SplitBrainResolver<'_> {
+impl Replicate {
     /// The inode that `resolution` gives a name to.
     pub async fn winner_of(
-        self,
+        &self,
         parent: Gfid,
         name: &[u8],
         by: Resolution<'_>,
     ) -> Result<Iatt, ResolveError> {
-        let names = self.set.names();
-        let vote = names.vote(&self.healer.start_job(parent)?, name).await?;
-        let winner = names.elect(&vote, &vote.choices()?, Some(by)).await?;
+        let vote = self.vote_on_name(&self.start_heal_job(parent)?, name).await?;
+        let winner = self.elect_inode(&vote, &vote.choices()?, Some(by)).await?;
         let found = vote.entries().find(|(_, copy)| Some(copy.attributes.gfid) == winner);
         Ok(found.ok_or(ResolveError::NotSplit)?.1.attributes.clone())
     }
 
     /// The directories that the bricks have under a name. Fails with ENOTCONN unless all are connected.
-    pub async fn directories_named(self, parent: Gfid, name: &[u8]) -> Result<Vec<Iatt>> {
+    pub async fn directories_named(&self, parent: Gfid, name: &[u8]) -> Result<Vec<Iatt>> {
         let mut directories = Vec::new();
-        for reply in self.healer.lookup_copies(Loc::Name(parent, name)).await {
+        for reply in self.lookup_copies(Loc::Name(parent, name)).await {
             match reply {
                 Ok(copy) if copy.kind() == DIRECTORY && copy.attributes.gfid != Gfid::default() => {
                     directories.push(copy.attributes);
@@ -55,12 +55,11 @@ impl SplitBrainResolver<'_> {
     }
 
     /// Whether some brick has the directory under a third name, to which self-heal returns the other copies.
-    pub async fn has_other_name(self, loser: LosingDirectory<'_>) -> bool {
-        let names = self.set.names();
-        for brick in self.set.all().iter() {
-            let Some((parent, name)) = names.locate(brick, loser.attributes.gfid).await else { continue };
+    pub async fn has_other_name(&self, loser: LosingDirectory<'_>) -> bool {
+        for brick in self.all().iter() {
+            let Some((parent, name)) = self.locate(brick, loser.attributes.gfid).await else { continue };
             let is_expected = parent == loser.parent && [loser.name, loser.kept_name].contains(&&name[..]);
-            if !is_expected && !names.is_anonymous_dir(parent) {
+            if !is_expected && !self.is_anonymous_dir(parent) {
                 return true;
             }
         }
@@ -68,26 +67,24 @@ impl SplitBrainResolver<'_> {
     }
 
     /// Gives the directory its kept name on all bricks, and its former name to the winner.
-    pub async fn keep(self, loser: LosingDirectory<'_>) -> Result<()> {
-        let job = self.healer.start_job(loser.parent)?;
+    pub async fn keep_directory(&self, loser: LosingDirectory<'_>) -> Result<()> {
+        let job = self.start_heal_job(loser.parent)?;
         ensure(!job.is_partial(), Errno::NOTCONN)?;
-        job.with_lock(job.name_lock(b""), self.set.names().keep_locked(&job, loser)).await?;
+        job.with_lock(job.name_lock(b""), self.keep_locked(&job, loser)).await?;
         for gfid in [loser.attributes.gfid, loser.winner] {
             // The changelogs name the sources, so if this heal fails the self-heal daemon finishes it.
-            let _ = self.healer.heal(gfid, ALL_KINDS).await;
+            let _ = self.heal_inode(gfid, ALL_KINDS).await;
         }
         Ok(())
     }
-}
 
-impl NameHeal<'_> {
     /// The bricks that lack the directory get the kept name first. After an interruption, self-heal then completes the move.
-    async fn keep_locked(self, job: &HealJob<'_>, loser: LosingDirectory<'_>) -> Result<()> {
+    async fn keep_locked(&self, job: &HealJob<'_>, loser: LosingDirectory<'_>) -> Result<()> {
         let gfid = loser.attributes.gfid;
         let (former, kept) = ((loser.parent, loser.name), (loser.parent, loser.kept_name));
-        let lookups = self.healer.lookup_copies(Loc::Name(loser.parent, loser.name)).await;
+        let lookups = self.lookup_copies(Loc::Name(loser.parent, loser.name)).await;
         let unmoved = holders(&lookups, gfid);
-        let moved = holders(&self.healer.lookup_copies(Loc::Name(loser.parent, loser.kept_name)).await, gfid);
+        let moved = holders(&self.lookup_copies(Loc::Name(loser.parent, loser.kept_name)).await, gfid);
         for sink in job.members.difference(unmoved.union(moved)).iter() {
             match copy_of(&lookups, gfid) {
                 Some((source, copy)) => self.create_entry(job, sink, source, kept, copy).await?,

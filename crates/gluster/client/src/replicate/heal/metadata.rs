@@ -6,20 +6,21 @@ use gluster_format::fop::{RemoveXattr, Request, SetAttr, SetXattr};
 use gluster_format::shard::is_internal_directory;
 
 use super::job::blamed;
-use super::{BrickCopy, HealOutcome, Healer, MetadataHeal};
+use super::{BrickCopy, HealOutcome, MetadataHeal};
 use crate::brick_set::BrickSet;
 use crate::inode::DIRECTORY;
 use crate::lock_ranges::METADATA_START;
+use crate::replicate::Replicate;
 use crate::replicate::TransactionType;
 use crate::{Errno, Result};
 
 /// The SETATTR mask for mode and ownership: `GF_SET_ATTR_MODE | GF_SET_ATTR_UID | GF_SET_ATTR_GID`.
 const SET_MODE_AND_OWNER: i32 = 0x1 | 0x2 | 0x4;
 
-impl Healer<'_> {
+impl Replicate {
     /// Waits for any metadata transaction on the inode, and heals one that was interrupted.
-    pub(in crate::replicate) async fn reconcile_metadata(self, gfid: Gfid) -> Result<HealOutcome> {
-        self.start_job(gfid)?.metadata().heal().await
+    pub(in crate::replicate) async fn reconcile_metadata(&self, gfid: Gfid) -> Result<HealOutcome> {
+        self.start_heal_job(gfid)?.metadata().heal().await
     }
 }
 

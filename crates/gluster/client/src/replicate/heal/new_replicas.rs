@@ -6,8 +6,8 @@
 use gluster_format::fop::{Open, Request, Unlink};
 use gluster_format::{Gfid, ROOT};
 
+use super::BrickCopy;
 use super::anonymous_dir::{DEPTH_MAX, parked_name};
-use super::{BrickCopy, NameHeal};
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
 use crate::replicate::{Loc, Lock, Replicate, Replies, TransactionType};
@@ -41,19 +41,17 @@ impl Replicate {
             && !self.has_quorum(succeeded)
             && self.has_quorum(succeeded.union(replies.absent()))
     }
-}
 
-impl NameHeal<'_> {
     /// Heals the names that lead to an inode, from the top down. Returns whether all connected bricks have the inode now.
-    pub async fn fill_path(self, gfid: Gfid, absence: Absence) -> bool {
+    pub async fn fill_path(&self, gfid: Gfid, absence: Absence) -> bool {
         let mut attempts = ATTEMPTS_MAX;
         loop {
-            let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
+            let copies = self.lookup_copies(Loc::Inode(gfid)).await;
             if lacking(&copies).is_empty() {
                 return true;
             }
             let is_named = |brick: &usize| copies[*brick].as_ref().is_ok_and(|it| it.attributes.nlink > 0);
-            let Some(holder) = self.set.all().iter().find(is_named).filter(|_| attempts > 0) else {
+            let Some(holder) = self.all().iter().find(is_named).filter(|_| attempts > 0) else {
                 return false;
             };
             attempts -= 1;
@@ -72,30 +70,28 @@ impl NameHeal<'_> {
 
     /// Heals a name while a brick is down, if a connected one has not been filled with its directory yet. Returns whether
     /// it has done so.
-    pub async fn fill_name(self, parent: Gfid, name: &[u8]) -> bool {
-        if self.set.up() == self.set.all()
-            || !self.healer.can_heal()
-            || !self.fill_path(parent, Absence::Unexplained).await
+    pub async fn fill_name(&self, parent: Gfid, name: &[u8]) -> bool {
+        if self.up() == self.all() || !self.can_heal() || !self.fill_path(parent, Absence::Unexplained).await
         {
             return false;
         }
-        let copies = self.healer.lookup_copies(Loc::Inode(parent)).await;
+        let copies = self.lookup_copies(Loc::Inode(parent)).await;
         let is_unfilled =
             |brick: usize| copies[brick].as_ref().is_ok_and(|it| it.blames(brick, TransactionType::Entry));
-        self.set.all().iter().any(is_unfilled) && self.heal_name(parent, name).await.is_ok()
+        self.all().iter().any(is_unfilled) && self.heal_name(parent, name).await.is_ok()
     }
 
     /// The entries on `holder` from the inode up to the first directory that all connected bricks have.
-    async fn missing_path(self, holder: usize, mut gfid: Gfid, absence: Absence) -> Option<Vec<Dentry>> {
+    async fn missing_path(&self, holder: usize, mut gfid: Gfid, absence: Absence) -> Option<Vec<Dentry>> {
         let mut path = Vec::new();
         while path.len() < DEPTH_MAX {
             let (parent, name) = self.locate(holder, gfid).await.filter(|it| !self.is_anonymous_dir(it.0))?;
             path.push((parent, name));
-            let copies = self.healer.lookup_copies(Loc::Inode(parent)).await;
+            let copies = self.lookup_copies(Loc::Inode(parent)).await;
             if lacking(&copies).is_empty() {
                 let is_blamed =
                     |brick| copies.iter().flatten().any(|it| it.blames(brick, TransactionType::Entry));
-                let is_ahead = !is_blamed(holder) && self.set.all().iter().any(is_blamed);
+                let is_ahead = !is_blamed(holder) && self.all().iter().any(is_blamed);
                 return (is_ahead || absence == Absence::OfOpenFile).then_some(path);
             }
             gfid = parent;
@@ -104,26 +100,26 @@ impl NameHeal<'_> {
     }
 
     /// Opens a file that has no name any more on `sinks`, which lack it. Their copies have a name only until they are open.
-    pub async fn open_nameless(self, open: &Open<'_>, sinks: BrickSet) -> Result<Replies> {
-        let directory = self.set.self_heal.anonymous_dir.as_ref().ok_or(Errno::STALE)?;
-        let (gfid, job) = (open.gfid, self.healer.start_job(open.gfid)?);
-        let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
+    pub async fn open_nameless(&self, open: &Open<'_>, sinks: BrickSet) -> Result<Replies> {
+        let directory = self.self_heal.anonymous_dir.as_ref().ok_or(Errno::STALE)?;
+        let (gfid, job) = (open.gfid, self.start_heal_job(open.gfid)?);
+        let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let source = holders(&copies).iter().next().ok_or(Errno::STALE)?;
         let file = copies[source].as_ref().ok().filter(|it| it.attributes.nlink == 0).ok_or(Errno::STALE)?;
         let name = parked_name(file);
         // Two clients that have the file open must not create two inodes.
-        let lock = Lock::Entry { domain: &self.set.name, directory: ROOT, name: &name };
+        let lock = Lock::Entry { domain: &self.name, directory: ROOT, name: &name };
         let work = async {
-            let new = lacking(&self.healer.lookup_copies(Loc::Inode(gfid)).await).intersection(sinks);
+            let new = lacking(&self.lookup_copies(Loc::Inode(gfid)).await).intersection(sinks);
             for sink in new.iter() {
                 self.create_anonymous_dir(sink, directory).await?;
                 // The OPEN reports a failure.
                 let _ = self.create_entry(&job, sink, source, (directory.gfid, &name), file).await;
             }
-            let caller = self.set.healer_caller();
-            let opened = self.set.call(sinks, &caller, &[], |_| Request::Open(open.clone())).await;
+            let caller = self.healer_caller();
+            let opened = self.call(sinks, &caller, &[], |_| Request::Open(open.clone())).await;
             let unlink = Unlink { parent: directory.gfid, name: name.as_slice().into(), ..Unlink::default() };
-            self.set.call(new, &caller, &[], |_| Request::Unlink(unlink.clone())).await;
+            self.call(new, &caller, &[], |_| Request::Unlink(unlink.clone())).await;
             Ok(opened)
         };
         job.with_lock(lock, work).await

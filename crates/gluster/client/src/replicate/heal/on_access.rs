@@ -8,7 +8,7 @@ use gluster_format::Gfid;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{HealState, Healer, ResolveError, SplitBrainResolver};
+use super::{HealState, ResolveError};
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::inode::{DIRECTORY, Inode, Readable, kind};
@@ -42,10 +42,10 @@ impl ReportLimiter {
 }
 
 async fn heal_from_mount(set: Arc<Replicate>, gfid: Gfid) {
-    if set.healer().heal(gfid, set.self_heal.options.from_mount).await == Err(Errno::IO) {
+    if set.heal_inode(gfid, set.self_heal.options.from_mount).await == Err(Errno::IO) {
         // `heal info` shows a split-brain only if an index lists it.
         for member in set.up().iter() {
-            set.healer().update_index(member, gfid).await;
+            set.update_index(member, gfid).await;
         }
     }
 }
@@ -57,18 +57,18 @@ impl Inode {
     }
 }
 
-impl Healer<'_> {
+impl Replicate {
     /// Acts on the result of a LOOKUP: starts a background heal if a copy is stale, and makes a file
     /// completely unreadable if its data or metadata has no good copy (`afr_inode_get_readable`).
     pub(in crate::replicate) fn apply_heal_policy(
-        self,
+        &self,
         gfid: Gfid,
         mode: u32,
         there: BrickSet,
         readable: &mut Readable,
     ) {
         let is_directory = kind(mode) == DIRECTORY;
-        let with_data = if is_directory { there } else { there.intersection(self.set.data_bricks()) };
+        let with_data = if is_directory { there } else { there.intersection(self.data_bricks()) };
         if readable.data != with_data || readable.metadata != there {
             self.heal_in_background(gfid);
         }
@@ -78,12 +78,12 @@ impl Healer<'_> {
     }
 
     /// Starts or queues a heal, if the options allow a mount any kind (`afr_throttled_selfheal`).
-    pub(in crate::replicate) fn heal_in_background(self, gfid: Gfid) {
-        let HealState { options, background, replica_set, .. } = &self.set.self_heal;
+    pub(in crate::replicate) fn heal_in_background(&self, gfid: Gfid) {
+        let HealState { options, background, replica_set, .. } = &self.self_heal;
         if options.from_mount.contains(&true)
             && let Some(set) = replica_set.upgrade()
         {
-            background.submit(&*self.set.transport, gfid, move |gfid| {
+            background.submit(&*self.transport, gfid, move |gfid| {
                 Box::pin(heal_from_mount(Arc::clone(&set), gfid))
             });
         }
@@ -91,19 +91,19 @@ impl Healer<'_> {
 
     /// Makes sure that added bricks have the inode, by a lookup if the bricks have changed since the last one.
     /// A brick grants a lock on an inode that it lacks, and would then outvote the others with ESTALE.
-    pub async fn introduce(self, inode: &Inode) -> Option<Readable> {
-        match inode.readable(self.set.index).filter(|known| self.set.is_of_current_epoch(known)) {
+    pub async fn introduce_inode(&self, inode: &Inode) -> Option<Readable> {
+        match inode.readable(self.index).filter(|known| self.is_of_current_epoch(known)) {
             // The change that follows reports any error.
-            None => Box::pin(self.set.readable(inode)).await.ok(),
+            None => Box::pin(self.readable(inode)).await.ok(),
             known => known,
         }
     }
 
     /// Gives new bricks the inode and, if the quorum needs them, its metadata. Refuses a split-brain.
-    pub async fn prepare_metadata_change(self, inode: &Inode) -> Result<()> {
-        let readable = self.introduce(inode).await;
-        if readable.is_some_and(|it| !it.is_split_brain() && !self.set.has_quorum(it.metadata))
-            && self.set.is_connected()
+    pub async fn prepare_metadata_change(&self, inode: &Inode) -> Result<()> {
+        let readable = self.introduce_inode(inode).await;
+        if readable.is_some_and(|it| !it.is_split_brain() && !self.has_quorum(it.metadata))
+            && self.is_connected()
         {
             let _ = Box::pin(self.reconcile_metadata(inode.gfid)).await;
         }
@@ -111,50 +111,48 @@ impl Healer<'_> {
     }
 
     /// Fails with EIO if the inode was in split-brain at its last lookup and still is.
-    pub async fn refuse_split_brain(self, inode: &Inode) -> Result<()> {
-        let was_split = inode.readable(self.set.index).is_some_and(|known| known.is_split_brain());
-        ensure(!(was_split && Box::pin(self.set.readable(inode)).await?.is_split_brain()), Errno::IO)
+    pub async fn refuse_split_brain(&self, inode: &Inode) -> Result<()> {
+        let was_split = inode.readable(self.index).is_some_and(|known| known.is_split_brain());
+        ensure(!(was_split && Box::pin(self.readable(inode)).await?.is_split_brain()), Errno::IO)
     }
-}
 
-impl SplitBrainResolver<'_> {
     /// Applies `favorite-child-policy` to an inode in split-brain, or else logs the split-brain. Returns
     /// whether the lookup should be repeated.
-    pub(in crate::replicate) async fn handle(self, found: &LookupResult) -> bool {
+    pub(in crate::replicate) async fn handle_split_brain(&self, found: &LookupResult) -> bool {
         let gfid = found.attributes.gfid;
-        if !found.readable.is_split_brain() || self.set.up() != self.set.all() {
+        if !found.readable.is_split_brain() || self.up() != self.all() {
             return false;
         }
-        if self.set.self_heal.options.favorite_child.is_some()
-            && let Ok(job) = self.healer.start_job(gfid)
+        if self.self_heal.options.favorite_child.is_some()
+            && let Ok(job) = self.start_heal_job(gfid)
         {
             match Box::pin(self.elect_source(&job, None)).await {
                 Ok(()) => return true,
                 // The split-brain was resolved meanwhile, or the copies are equal and a heal only has to
                 // clear the changelogs.
                 Err(ResolveError::NotSplit) => {
-                    return Box::pin(self.healer.heal(gfid, [true, true, false])).await.is_ok();
+                    return Box::pin(self.heal_inode(gfid, [true, true, false])).await.is_ok();
                 }
                 Err(_) => {}
             }
         }
-        self.report(gfid, b"").await;
+        self.report_split_brain(gfid, b"").await;
         false
     }
 
     /// Logs a split-brain with its path, subject to a rate limit. A non-empty `name` means a gfid or type
     /// split-brain of that entry in the directory `gfid`.
-    pub(super) async fn report(self, gfid: Gfid, name: &[u8]) {
-        if !self.set.self_heal.reports.admit(gfid, name, self.set.clock()) {
+    pub(super) async fn report_split_brain(&self, gfid: Gfid, name: &[u8]) {
+        if !self.self_heal.reports.admit(gfid, name, self.clock()) {
             return;
         }
-        let mut path = self.set.brick(0).path(gfid).await;
+        let mut path = self.brick(0).path(gfid).await;
         if !name.is_empty() && !path.ends_with(b"/") {
             path.push(b'/');
         }
         path.extend(name);
         let (path, gfid) = (String::from_utf8_lossy(&path), Uuid::from_bytes(gfid));
         let what = if name.is_empty() { "split-brain" } else { "gfid or type split-brain" };
-        tracing::error!(%gfid, replica = %self.set.name, "{path:?} is in {what}: see `gluster volume heal VOLNAME split-brain`");
+        tracing::error!(%gfid, replica = %self.name, "{path:?} is in {what}: see `gluster volume heal VOLNAME split-brain`");
     }
 }

@@ -5,27 +5,27 @@ use gluster_format::Gfid;
 
 use super::evidence::{Evidence, InodeEvidence};
 use super::vote::{Vote, Voters, holders};
-use super::{BrickCopy, HealJob, NameHeal};
+use super::{BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
 use crate::inode::DIRECTORY;
 use crate::name_decision::{NAMES_MAX, Standing};
 use crate::replicate::Loc;
+use crate::replicate::Replicate;
 
-impl NameHeal<'_> {
+impl Replicate {
     /// Reads a name and its directory on all bricks.
-    async fn read_vote(self, job: &HealJob<'_>, name: &[u8]) -> (Vote, Result<(), Errno>) {
-        let (parent, lookups) =
-            join(job.inspect(), self.healer.lookup_copies(Loc::Name(job.gfid, name))).await;
+    async fn read_vote(&self, job: &HealJob<'_>, name: &[u8]) -> (Vote, Result<(), Errno>) {
+        let (parent, lookups) = join(job.inspect(), self.lookup_copies(Loc::Name(job.gfid, name))).await;
         let error =
             |brick: usize| lookups[brick].as_ref().err().copied().filter(|errno| *errno != Errno::NOENT);
         let sources = parent.as_ref().map_err(|errno| *errno).and_then(|parent| {
             job.members.iter().find_map(error).map_or_else(|| self.entry_sources(job, parent), Err)
         });
-        let (all, data_bricks) = (self.set.all(), self.set.data_bricks());
+        let (all, data_bricks) = (self.all(), self.data_bricks());
         let vote = Vote {
-            voters: Voters { all, data_bricks, absent: job.absent, quorum: self.set.quorum },
+            voters: Voters { all, data_bricks, absent: job.absent, quorum: self.quorum },
             entry: (job.gfid, name.to_vec()),
             parent: parent.unwrap_or_else(|_| vec![BrickCopy::default(); all.len()]),
             sources: sources.unwrap_or_default(),
@@ -36,13 +36,17 @@ impl NameHeal<'_> {
     }
 
     /// The vote on a name. Fails unless the sources of its directory are known, and each connected brick has answered.
-    pub(super) async fn vote(self, job: &HealJob<'_>, name: &[u8]) -> Result<Vote, Errno> {
+    pub(super) async fn vote_on_name(&self, job: &HealJob<'_>, name: &[u8]) -> Result<Vote, Errno> {
         let (vote, outcome) = self.read_vote(job, name).await;
         outcome.map(|()| vote)
     }
 
     /// Examines the inodes that may lose the name of a `vote`.
-    pub(super) async fn collect(self, job: &HealJob<'_>, mut vote: Vote) -> Result<Evidence, Errno> {
+    pub(super) async fn collect_evidence(
+        &self,
+        job: &HealJob<'_>,
+        mut vote: Vote,
+    ) -> Result<Evidence, Errno> {
         let winner = vote.claims()?.first().map(|(_, copy)| copy.attributes.gfid);
         let mut inodes: Vec<InodeEvidence> = Vec::new();
         for (brick, copy) in vote.entries() {
@@ -51,7 +55,7 @@ impl NameHeal<'_> {
                 || copy.kind() == DIRECTORY
                     && vote.voters.intersects_every_quorum(job.members.difference(holders));
             if may_lose && holders.iter().next() == Some(brick) {
-                inodes.push(Box::pin(self.examine(&vote, copy)).await?);
+                inodes.push(Box::pin(self.examine_inode(&vote, copy)).await?);
             }
         }
         let is_held =
@@ -69,9 +73,9 @@ impl NameHeal<'_> {
 
     /// Reads the copies of an inode and, if bricks have it that lack the `disputed` name, its other names. Stops at
     /// the first name that it holds.
-    async fn examine(self, disputed: &Vote, copy: &BrickCopy) -> Result<InodeEvidence, Errno> {
+    async fn examine_inode(&self, disputed: &Vote, copy: &BrickCopy) -> Result<InodeEvidence, Errno> {
         let (gfid, kind) = (copy.attributes.gfid, copy.kind());
-        let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
+        let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let is_unknown =
             |brick: usize| copies[brick].as_ref().is_err_and(|it| ![Errno::NOENT, Errno::STALE].contains(it));
         let is_untraced = disputed.voters.all.difference(disputed.voters.absent).iter().any(is_unknown);
@@ -80,7 +84,7 @@ impl NameHeal<'_> {
         let others = inode.linked().difference(disputed.holders(copy));
         for brick in others.iter().chain(disputed.holders(copy).iter()).filter(|_| !others.is_empty()) {
             while let Some(entry) = self.next_name(&mut inode, disputed, brick).await {
-                let (vote, _) = self.read_vote(&self.healer.start_job(entry.0)?, &entry.1).await;
+                let (vote, _) = self.read_vote(&self.start_heal_job(entry.0)?, &entry.1).await;
                 let standing = inode.own_standing(&vote);
                 inode.names.push(vote);
                 // A directory's best name is the one that most bricks have.
@@ -93,7 +97,7 @@ impl NameHeal<'_> {
     }
 
     /// A name of the inode on `brick` that has not been examined. Notes a parked or untraced one in `inode`.
-    async fn next_name(self, inode: &mut InodeEvidence, disputed: &Vote, brick: usize) -> Option<Dentry> {
+    async fn next_name(&self, inode: &mut InodeEvidence, disputed: &Vote, brick: usize) -> Option<Dentry> {
         let gfid = inode.gfid;
         let votes = || inode.names.iter().chain([disputed]);
         let known = votes().filter(|vote| holders(&vote.lookups, gfid).contains(brick)).count();
@@ -106,7 +110,7 @@ impl NameHeal<'_> {
             votes().any(|vote| vote.entry == *entry)
                 || self.is_anonymous_dir(entry.0) && inode.parked.contains(brick)
         };
-        let found = self.set.brick(brick).locate(gfid, is_known).await;
+        let found = self.brick(brick).locate(gfid, is_known).await;
         match found.filter(|entry| !is_known(entry) && inode.names.len() < NAMES_MAX) {
             Some((parent, _)) if self.is_anonymous_dir(parent) => {
                 inode.parked = inode.parked.with(brick);
@@ -120,11 +124,14 @@ impl NameHeal<'_> {
     }
 
     /// Whether only an absent brick can tell if a name that no source has must be kept.
-    pub(in crate::replicate) async fn is_undecided(self, directory: Gfid, name: &[u8]) -> bool {
-        let Some(job) = self.healer.start_job(directory).ok().filter(HealJob::is_partial) else {
+    pub(in crate::replicate) async fn is_undecided(&self, directory: Gfid, name: &[u8]) -> bool {
+        let Some(job) = self.start_heal_job(directory).ok().filter(HealJob::is_partial) else {
             return false;
         };
-        let Ok(vote) = self.vote(&job, name).await else { return true };
-        self.collect(&job, vote).await.and_then(|evidence| evidence.dispute(None).decide(true)).is_err()
+        let Ok(vote) = self.vote_on_name(&job, name).await else { return true };
+        self.collect_evidence(&job, vote)
+            .await
+            .and_then(|evidence| evidence.dispute(None).decide(true))
+            .is_err()
     }
 }

@@ -11,10 +11,11 @@ use gluster_format::fop::{
 
 use super::anonymous_dir::parked_name;
 use super::vote::{Claim, holders};
-use super::{BrickCopy, HealJob, NameHeal, changelog_value};
+use super::{BrickCopy, HealJob, changelog_value};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, SYMBOLIC_LINK, is_link, kind};
+use crate::replicate::Replicate;
 use crate::replicate::{Loc, TransactionType};
 use crate::shard_names::reserved_gfid;
 
@@ -39,11 +40,11 @@ pub(super) struct Loser<'a> {
     pub is_discarded: bool,
 }
 
-impl NameHeal<'_> {
+impl Replicate {
     /// Changes which inode `name` refers to on a sink. `old` is the inode that loses the name, if any. `new`
     /// is the inode that gets it, if any, with the source brick that has it.
     pub(super) async fn replace_entry(
-        self,
+        &self,
         job: &HealJob<'_>,
         sink: usize,
         name: &[u8],
@@ -53,13 +54,13 @@ impl NameHeal<'_> {
         // Replace atomically if possible: an unblamed sink without the name would suggest that the name was
         // removed.
         if let (Some(anonymous_dir), Some(Loser { copy: old, is_discarded }), Some((source, new))) =
-            (&self.set.self_heal.anonymous_dir, old, new)
+            (&self.self_heal.anonymous_dir, old, new)
             && old.kind() != DIRECTORY
             && new.kind() != DIRECTORY
         {
             let has_other_name = !is_discarded && self.park(job, sink, old).await?;
             self.create_anonymous_dir(sink, anonymous_dir).await?;
-            let (_guard, staged) = (self.set.self_heal.link_locks.lock(new).await, parked_name(new));
+            let (_guard, staged) = (self.self_heal.link_locks.lock(new).await, parked_name(new));
             match self.create_entry(job, sink, source, (anonymous_dir.gfid, &staged), new).await {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(errno) => return Err(errno),
@@ -71,16 +72,16 @@ impl NameHeal<'_> {
             return Ok(());
         }
         if let Some(old) = old {
-            let _guard = self.set.self_heal.link_locks.lock(old.copy).await;
+            let _guard = self.self_heal.link_locks.lock(old.copy).await;
             self.remove_entry(job, sink, name, old).await?;
         }
         let Some((source, new)) = new else { return Ok(()) };
-        let _guard = self.set.self_heal.link_locks.lock(new).await;
+        let _guard = self.self_heal.link_locks.lock(new).await;
         self.create_entry(job, sink, source, (job.gfid, name), new).await
     }
 
     pub(super) async fn rename_on(
-        self,
+        &self,
         job: &HealJob<'_>,
         member: usize,
         (old_parent, old_name): (Gfid, &[u8]),
@@ -94,7 +95,7 @@ impl NameHeal<'_> {
     /// Removes a name from a sink. If the inode may be needed under another name, it is kept in the anonymous
     /// inode directory.
     async fn remove_entry(
-        self,
+        &self,
         job: &HealJob<'_>,
         sink: usize,
         name: &[u8],
@@ -104,7 +105,7 @@ impl NameHeal<'_> {
         let has_other_name = !is_directory && !is_discarded && self.park(job, sink, found).await?;
         if is_directory
             && let Some(anonymous_dir) =
-                self.set.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
+                self.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
         {
             self.create_anonymous_dir(sink, anonymous_dir).await?;
             let parked = parked_name(found);
@@ -114,7 +115,7 @@ impl NameHeal<'_> {
                 Err(Errno::NOTEMPTY | Errno::EXIST) if reserved_gfid(parent, name).is_some() => {}
                 // DHT has recreated the directory from another subvolume, and no handle leads to the parked one.
                 Err(Errno::NOTEMPTY | Errno::EXIST) => {
-                    self.set.brick(sink).remove_internal_entry(anonymous_dir.gfid, &parked, true).await;
+                    self.brick(sink).remove_internal_entry(anonymous_dir.gfid, &parked, true).await;
                     return self.rename_on(job, sink, (parent, name), (anonymous_dir.gfid, &parked)).await;
                 }
                 moved => return moved,
@@ -141,7 +142,7 @@ impl NameHeal<'_> {
     /// Prepares for creating an empty copy of an inode on a sink. Makes the bricks that have the inode blame
     /// the sink, and adds the new copy's initial changelog to `xdata`.
     async fn blame_new_copy(
-        self,
+        &self,
         job: &HealJob<'_>,
         sink: usize,
         inode: &BrickCopy,
@@ -152,17 +153,16 @@ impl NameHeal<'_> {
         job.check_connections()?;
         if have.is_empty()
             || self
-                .set
-                .blame_for_new_inode(&self.set.healer_caller(), have, BrickSet::one(sink), gfid, inode.kind())
+                .blame_for_new_inode(&self.healer_caller(), have, BrickSet::one(sink), gfid, inode.kind())
                 .await
                 != have
         {
             return Err(Errno::AGAIN);
         }
         // The new copy inherits the others' blame, because they may be down when that knowledge is needed.
-        for (replica, brick) in self.set.bricks.iter().enumerate() {
+        for (replica, brick) in self.bricks.iter().enumerate() {
             let is_blamed = |counter| {
-                replica == sink && self.set.transaction_types(inode.kind()).contains(&counter)
+                replica == sink && self.transaction_types(inode.kind()).contains(&counter)
                     || copies.iter().flatten().any(|copy| copy.blames(replica, counter))
             };
             let counts = [TransactionType::Data, TransactionType::Metadata, TransactionType::Entry]
@@ -177,7 +177,7 @@ impl NameHeal<'_> {
     /// Creates a name on a sink for an inode of the source. Links or moves the inode if the sink already has
     /// it.
     pub(super) async fn create_entry(
-        self,
+        &self,
         job: &HealJob<'_>,
         sink: usize,
         source: usize,
@@ -186,7 +186,7 @@ impl NameHeal<'_> {
     ) -> Result<(), Errno> {
         let attributes = &wanted.attributes;
         let (gfid, mode) = (attributes.gfid, attributes.mode);
-        let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
+        let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let is_known = match copies[sink] {
             Ok(_) => true,
             Err(Errno::NOENT | Errno::STALE) => false,
@@ -208,7 +208,7 @@ impl NameHeal<'_> {
             }
             SYMBOLIC_LINK => {
                 let request = ReadLink { gfid, size: 4096, ..ReadLink::default() };
-                let answer = self.set.brick(source).call(Request::ReadLink(request)).await?;
+                let answer = self.brick(source).call(Request::ReadLink(request)).await?;
                 let target = answer.decode::<Reply<'_, Target<'_>>>()?.0.body.path.into_owned().into();
                 Request::SymLink(SymLink { parent, name: name.into(), target, xdata, ..SymLink::default() })
             }

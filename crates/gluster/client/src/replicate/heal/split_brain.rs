@@ -8,9 +8,10 @@ use std::time::Duration;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
 
-use super::{ALL_KINDS, BrickCopy, HealJob, HealOutcome, SplitBrainResolver};
+use super::{ALL_KINDS, BrickCopy, HealJob, HealOutcome};
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE};
+use crate::replicate::Replicate;
 use crate::replicate::{Loc, TransactionType};
 use crate::shard_names::BLOCK_SIZE;
 use crate::{Errno, Result};
@@ -122,20 +123,20 @@ impl FavoriteChild {
     }
 }
 
-impl SplitBrainResolver<'_> {
+impl Replicate {
     /// The replica index of the brick whose `protocol/client` has this name.
-    pub fn replica_named(self, name: &[u8]) -> Option<usize> {
-        self.set.self_heal.children.iter().position(|child| child.as_bytes() == name)
+    pub fn replica_named(&self, name: &[u8]) -> Option<usize> {
+        self.self_heal.children.iter().position(|child| child.as_bytes() == name)
     }
 
     /// Chooses the copy to keep, by `resolution` if given, and otherwise by `favorite-child-policy`.
     pub(super) fn choose_copy(
-        self,
+        &self,
         copies: &Copies<'_>,
         resolution: Option<Resolution<'_>>,
     ) -> Result<usize, ResolveError> {
         let mut copies = copies.to_vec();
-        copies.retain(|(place, copy)| copy.kind() != FILE || self.set.data_bricks().contains(*place));
+        copies.retain(|(place, copy)| copy.kind() != FILE || self.data_bricks().contains(*place));
         match resolution {
             Some(Resolution::BiggerFile) => {
                 only(greatest(&copies, |copy| copy.attributes.size)).ok_or(ResolveError::SameSize)
@@ -148,14 +149,14 @@ impl SplitBrainResolver<'_> {
                 .filter(|member| copies.iter().any(|(place, _)| place == member))
                 .ok_or(ResolveError::Brick),
             None => {
-                let policy = self.set.self_heal.options.favorite_child.ok_or(Errno::IO)?;
-                policy.choose(&copies, self.set.replica_count()).ok_or(Errno::IO.into())
+                let policy = self.self_heal.options.favorite_child.ok_or(Errno::IO)?;
+                policy.choose(&copies, self.replica_count()).ok_or(Errno::IO.into())
             }
         }
     }
 
     /// Which of data and metadata are in split-brain.
-    pub(super) fn kinds(self, job: &HealJob<'_>, seen: &[BrickCopy]) -> Vec<TransactionType> {
+    pub(super) fn split_brain_kinds(&self, job: &HealJob<'_>, seen: &[BrickCopy]) -> Vec<TransactionType> {
         let data = seen[0].kind() == FILE && job.data().sources(seen).is_empty();
         let metadata = job.metadata().sources(seen).is_empty();
         let split = [data.then_some(TransactionType::Data), metadata.then_some(TransactionType::Metadata)];
@@ -164,7 +165,7 @@ impl SplitBrainResolver<'_> {
 
     /// Makes one brick the source for whatever is in split-brain. All bricks must be connected.
     pub(super) async fn elect_source(
-        self,
+        &self,
         job: &HealJob<'_>,
         resolution: Option<Resolution<'_>>,
     ) -> Result<(), ResolveError> {
@@ -177,12 +178,12 @@ impl SplitBrainResolver<'_> {
     }
 
     async fn elect_source_locked(
-        self,
+        &self,
         job: &HealJob<'_>,
         resolution: Option<Resolution<'_>>,
     ) -> Result<(), ResolveError> {
         let mut seen = job.inspect().await?;
-        let counters = self.kinds(job, &seen);
+        let counters = self.split_brain_kinds(job, &seen);
         if counters.is_empty() {
             return Err(ResolveError::NotSplit);
         }
@@ -200,30 +201,35 @@ impl SplitBrainResolver<'_> {
         for (counter, source) in choices {
             // Blame the sinks before clearing the source's blame, so that no other brick ever looks like the
             // source.
-            job.blame_sinks(&mut seen, counter, self.set.all().difference(BrickSet::one(source))).await?;
+            job.blame_sinks(&mut seen, counter, self.all().difference(BrickSet::one(source))).await?;
             for (member, seen) in seen.iter().enumerate() {
                 let by = seen.pending(source)[counter as usize].wrapping_neg();
-                self.healer.add_blame(member, job.gfid, &[counter], by, BrickSet::one(source)).await?;
+                self.add_blame(member, job.gfid, &[counter], by, BrickSet::one(source)).await?;
                 // A sink's unfinished transactions are given up with its copy.
                 if member != source && seen.dirty[counter as usize] != 0 {
                     job.clear_dirty(member, counter, seen.dirty[counter as usize]).await?;
                 }
             }
-            let (gfid, source) = (Uuid::from_bytes(job.gfid), &self.set.self_heal.children[source]);
+            let (gfid, source) = (Uuid::from_bytes(job.gfid), &self.self_heal.children[source]);
             tracing::warn!(%gfid, ?counter, %source, "split-brain resolved: the other copies are overwritten");
         }
         Ok(())
     }
 
     /// Resolves an inode's split-brain and heals it. A directory's entries are merged.
-    pub async fn resolve(self, gfid: Gfid, resolution: Resolution<'_>) -> Result<(), ResolveError> {
-        let elected = self.elect_source(&self.healer.start_job(gfid)?, Some(resolution)).await;
+    pub async fn resolve_split_brain(
+        &self,
+        gfid: Gfid,
+        resolution: Resolution<'_>,
+    ) -> Result<(), ResolveError> {
+        let elected = self.elect_source(&self.start_heal_job(gfid)?, Some(resolution)).await;
         if !matches!(elected, Ok(()) | Err(ResolveError::NotSplit)) {
             return elected;
         }
         // Without a split-brain the changelogs would pick the source, which may not be the one that the
         // administrator chose.
-        let was_split = elected != Err(ResolveError::NotSplit) || self.status(gfid).await?.is_some();
+        let was_split =
+            elected != Err(ResolveError::NotSplit) || self.split_brain_status(gfid).await?.is_some();
         match (elected, self.heal_with_retry(gfid, [was_split, was_split, true]).await) {
             (Ok(()), Ok(_)) | (Err(ResolveError::NotSplit), Ok(HealOutcome::Done { .. })) => Ok(()),
             (Err(why), Ok(_)) => Err(why),
@@ -232,20 +238,20 @@ impl SplitBrainResolver<'_> {
     }
 
     /// Heals an inode, waiting for any other healer that is working on it.
-    async fn heal_with_retry(self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome> {
+    async fn heal_with_retry(&self, gfid: Gfid, kinds: [bool; 3]) -> Result<HealOutcome> {
         // Retry only for files, whose heal takes long. Entry heal may keep failing with EAGAIN until another
         // directory is healed.
-        let mut outcome = self.healer.heal(gfid, kinds).await;
+        let mut outcome = self.heal_inode(gfid, kinds).await;
         while outcome == Err(Errno::AGAIN) && self.identify(Loc::Inode(gfid)).await?.1 == FILE {
-            let _ = self.set.transport.sleep(RETRY_DELAY).await;
-            outcome = self.healer.heal(gfid, kinds).await;
+            let _ = self.transport.sleep(RETRY_DELAY).await;
+            outcome = self.heal_inode(gfid, kinds).await;
         }
         outcome
     }
 
     /// The gfid and file type at a location, regardless of changelogs. Fails with EIO if the bricks disagree.
-    pub async fn identify(self, place: Loc<'_>) -> Result<(Gfid, u32)> {
-        let replies = self.healer.lookup_copies(place).await;
+    pub async fn identify(&self, place: Loc<'_>) -> Result<(Gfid, u32)> {
+        let replies = self.lookup_copies(place).await;
         let mut found = replies.iter().flatten().map(|seen| (seen.attributes.gfid, seen.kind()));
         let Some(first) = found.next() else {
             let errors = replies.iter().filter_map(|reply| reply.as_ref().err().copied());
@@ -256,7 +262,7 @@ impl SplitBrainResolver<'_> {
 
     /// The gfid and file type at a path from the volume's root. Fails with EIO if the bricks disagree on any
     /// component.
-    pub async fn identify_path(self, path: &[u8]) -> Result<(Gfid, u32)> {
+    pub async fn identify_path(&self, path: &[u8]) -> Result<(Gfid, u32)> {
         let mut found = (ROOT, DIRECTORY);
         for name in path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b".")) {
             found = self.identify(Loc::Name(found.0, name)).await?;
@@ -265,11 +271,11 @@ impl SplitBrainResolver<'_> {
     }
 
     /// The first `count` names in a directory that belong to different inodes on the bricks.
-    pub async fn disputed_names(self, directory: Gfid, count: usize) -> Result<Vec<Vec<u8>>> {
+    pub async fn disputed_names(&self, directory: Gfid, count: usize) -> Result<Vec<Vec<u8>>> {
         let mut disputed = Vec::new();
         // Of two bricks that disagree about a name, both have it.
-        for brick in self.set.up().iter().skip(1) {
-            let mut list = self.set.brick(brick).open_directory(directory).await?;
+        for brick in self.up().iter().skip(1) {
+            let mut list = self.brick(brick).open_directory(directory).await?;
             while disputed.len() < count
                 && let Some(names) = list.next_names().await?
             {
@@ -286,19 +292,19 @@ impl SplitBrainResolver<'_> {
     }
 
     /// Whether some brick has the file as the first block of a sharded one.
-    pub async fn is_sharded(self, gfid: Gfid) -> bool {
-        let copies = self.healer.lookup_copies(Loc::Inode(gfid)).await;
+    pub async fn is_sharded(&self, gfid: Gfid) -> bool {
+        let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         copies.iter().flatten().any(|copy| copy.xattrs.contains_key(BLOCK_SIZE.as_bytes()))
     }
 
     /// Resolves a name that has different gfids or types on the bricks, and heals the inode that keeps it.
     pub async fn resolve_name(
-        self,
+        &self,
         directory: Gfid,
         name: &[u8],
         resolution: Resolution<'_>,
     ) -> Result<(), ResolveError> {
-        self.set.names().heal_name_by(&self.healer.start_job(directory)?, name, Some(resolution)).await?;
+        self.heal_name_by(&self.start_heal_job(directory)?, name, Some(resolution)).await?;
         let (gfid, _) = self.identify(Loc::Name(directory, name)).await?;
         // The changelogs now name the source, so if this heal fails the self-heal daemon finishes it.
         let _ = self.heal_with_retry(gfid, ALL_KINDS).await;

@@ -9,9 +9,10 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
-use super::{Resolution, ResolveError, SplitBrainResolver};
+use super::{Resolution, ResolveError};
 use crate::errno::ensure;
 use crate::inode::FILE;
+use crate::replicate::Replicate;
 use crate::replicate::{Loc, TransactionType};
 use crate::{Errno, Result};
 
@@ -40,58 +41,59 @@ impl SplitBrainChoices {
     }
 }
 
-impl<'s> SplitBrainResolver<'s> {
+impl Replicate {
     /// The attributes of one copy of an inode in split-brain; EIO for any other inode. The kernel needs them
     /// for its permission check before it passes on a request for `replica.split-brain-status`.
-    pub async fn attributes(self, gfid: Gfid) -> Result<Iatt> {
-        let found = self.set.lookups().lookup(&Caller::default(), Loc::Inode(gfid)).await?;
+    pub async fn split_brain_attributes(&self, gfid: Gfid) -> Result<Iatt> {
+        let found = self.lookup(&Caller::default(), Loc::Inode(gfid)).await?;
         ensure(found.readable.is_split_brain() && found.is_from_all, Errno::IO)?;
         Ok(found.attributes)
     }
 
     /// The value of `replica.split-brain-choice`, unless it has expired.
-    pub fn choice(self, gfid: &Gfid) -> Option<usize> {
-        let choice = self.set.self_heal.choices.0.lock().by_inode.get(gfid).copied();
-        choice.filter(|(_, until)| self.set.clock() < *until).map(|(member, _)| member)
+    pub fn split_brain_choice(&self, gfid: &Gfid) -> Option<usize> {
+        let choice = self.self_heal.choices.0.lock().by_inode.get(gfid).copied();
+        choice.filter(|(_, until)| self.clock() < *until).map(|(member, _)| member)
     }
 
     /// Whether the data and the metadata are in split-brain, in that order. Fails with EAGAIN unless all
     /// bricks reply.
-    async fn split_brain_of(self, gfid: Gfid) -> Result<[bool; 2]> {
-        let job = self.healer.start_job(gfid).ok().filter(|job| !job.is_partial()).ok_or(Errno::AGAIN)?;
+    async fn split_brain_of(&self, gfid: Gfid) -> Result<[bool; 2]> {
+        let job = self.start_heal_job(gfid).ok().filter(|job| !job.is_partial()).ok_or(Errno::AGAIN)?;
         let seen = job.inspect().await.map_err(|_| Errno::AGAIN)?;
-        let is_split = |counter| self.healer.direction(&seen, counter).sources.is_empty();
+        let is_split = |counter| self.heal_direction(&seen, counter).sources.is_empty();
         Ok([seen[0].kind() == FILE && is_split(TransactionType::Data), is_split(TransactionType::Metadata)])
     }
 
     /// For an inode in split-brain, whether that concerns its data and its metadata, and the bricks to choose from.
-    pub async fn status(self, gfid: Gfid) -> Result<Option<([bool; 2], &'s [String])>> {
+    pub async fn split_brain_status(&self, gfid: Gfid) -> Result<Option<([bool; 2], &[String])>> {
         let split = self.split_brain_of(gfid).await?;
-        Ok(split.contains(&true).then_some((split, &self.set.self_heal.children)))
+        Ok(split.contains(&true).then_some((split, &self.self_heal.children)))
     }
 
     /// Makes reads of an inode in split-brain use `brick`; `none` clears the choice. Fails with EINVAL for an
     /// unknown brick or an inode that is not in split-brain.
-    pub async fn set_choice(self, gfid: Gfid, brick: &[u8]) -> Result<()> {
+    pub async fn set_split_brain_choice(&self, gfid: Gfid, brick: &[u8]) -> Result<()> {
         let member = self.replica_named(brick);
         if member.is_none() && brick != b"none" || !self.split_brain_of(gfid).await?.contains(&true) {
             return Err(Errno::INVAL);
         }
-        self.set.self_heal.choices.choose(gfid, member, self.set.clock());
+        self.self_heal.choices.choose(gfid, member, self.clock());
         Ok(())
     }
 
     /// Sets how long later split-brain choices last (`replica.split-brain-choice-timeout`).
-    pub fn set_choice_timeout(self, timeout: Duration) {
-        self.set.self_heal.choices.0.lock().timeout = Some(timeout);
+    pub fn set_split_brain_choice_timeout(&self, timeout: Duration) {
+        self.self_heal.choices.0.lock().timeout = Some(timeout);
     }
 
     /// Resolves a split-brain with `brick` as the source (`replica.split-brain-heal-finalize`). Fails with
     /// EINVAL if that brick cannot be the source.
-    pub async fn finalize(self, gfid: Gfid, brick: &[u8]) -> Result<()> {
+    pub async fn finalize_split_brain(&self, gfid: Gfid, brick: &[u8]) -> Result<()> {
         let member = self.replica_named(brick).ok_or(Errno::INVAL)?;
-        self.set.self_heal.choices.0.lock().by_inode.remove(&gfid);
-        match self.resolve(gfid, Resolution::SourceBrick(&self.set.self_heal.children[member])).await {
+        self.self_heal.choices.0.lock().by_inode.remove(&gfid);
+        match self.resolve_split_brain(gfid, Resolution::SourceBrick(&self.self_heal.children[member])).await
+        {
             Ok(()) | Err(ResolveError::NotSplit) => Ok(()),
             Err(ResolveError::Failed(errno)) => Err(errno),
             Err(_) => Err(Errno::INVAL),

@@ -6,10 +6,9 @@
 
 use std::time::Duration;
 
+use crate::replicate::Replicate;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-
-use super::Healer;
 
 /// Queueing delay above which healing backs off.
 const TARGET_DELAY: Duration = Duration::from_millis(5);
@@ -53,11 +52,11 @@ impl Throttle {
     }
 }
 
-impl Healer<'_> {
+impl Replicate {
     /// Runs `steps`, each of this `weight`, as concurrently as the throttle allows. The results are unordered.
     /// No step is cancelled, because it may hold locks.
-    pub(super) async fn throttled<F: Future>(self, steps: Vec<F>, weight: usize) -> Vec<F::Output> {
-        let throttle = &self.set.self_heal.throttle;
+    pub(super) async fn throttled<F: Future>(&self, steps: Vec<F>, weight: usize) -> Vec<F::Output> {
+        let throttle = &self.self_heal.throttle;
         let mut results = Vec::with_capacity(steps.len());
         let mut running = FuturesUnordered::new();
         for step in steps {
@@ -66,7 +65,7 @@ impl Healer<'_> {
             }
             let pause = throttle.lock().pause;
             if weight >= WINDOW_MIN && running.is_empty() && !pause.is_zero() {
-                let _ = self.set.transport.sleep(pause).await;
+                let _ = self.transport.sleep(pause).await;
             }
             running.push(step);
         }

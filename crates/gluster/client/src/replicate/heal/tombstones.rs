@@ -8,10 +8,11 @@
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 
-use super::{BrickCopy, NameHeal};
+use super::BrickCopy;
 use crate::brick_set::BrickSet;
 use crate::healer_client::Dentry;
 use crate::replicate::Loc;
+use crate::replicate::Replicate;
 use crate::{Errno, hash};
 
 /// The xdata keys of an XATTROP that add a name to the granular index, and remove one (`GF_XATTROP_ENTRY_IN_KEY`,
@@ -39,13 +40,13 @@ pub(super) fn is_recorded_in_xattr(copies: &[Result<BrickCopy, Errno>], (parent,
     copies.iter().flatten().any(|copy| copy.tombstones.contains(&key))
 }
 
-impl NameHeal<'_> {
+impl Replicate {
     /// The connected bricks that have a tombstone for a name.
-    pub(super) async fn tombstones(self, (directory, name): &Dentry) -> BrickSet {
+    pub(super) async fn tombstones(&self, (directory, name): &Dentry) -> BrickSet {
         let mut found = BrickSet::NONE;
-        for member in self.set.up().iter() {
+        for member in self.up().iter() {
             if let Ok(Some(index)) = self.granular_index(member, *directory).await
-                && self.set.brick(member).lookup(index, &tombstone(name)).await.is_ok()
+                && self.brick(member).lookup(index, &tombstone(name)).await.is_ok()
             {
                 found = found.with(member);
             }
@@ -54,9 +55,9 @@ impl NameHeal<'_> {
     }
 
     /// Whether an entry of a granular index is a tombstone. An application may use such a name too.
-    pub(super) async fn is_tombstone(self, directory: Gfid, name: &[u8]) -> bool {
+    pub(super) async fn is_tombstone(&self, directory: Gfid, name: &[u8]) -> bool {
         name.starts_with(PREFIX.as_bytes())
-            && (self.healer.lookup_copies(Loc::Name(directory, name)).await.iter())
+            && (self.lookup_copies(Loc::Name(directory, name)).await.iter())
                 .all(|it| matches!(it, Err(Errno::NOENT)))
     }
 }

@@ -15,7 +15,6 @@ use super::{Outcome, RebalancePlan, RebalanceProgress};
 use crate::errno::{ensure, optional};
 use crate::layout::{Layout, MIGRATING, UNCOMMITTED, VOLUME_COMMIT};
 use crate::replicate::Loc;
-use crate::volume::Rebalancer;
 use crate::volume::listing::{Cursor, DirEntry};
 use crate::volume::subvolume_inode::dht_caller;
 use crate::{Errno, Inode, Result, Volume};
@@ -53,28 +52,28 @@ struct Crawl<'a> {
     is_in_internal_trash: bool,
 }
 
-impl Rebalancer<'_> {
+impl Volume {
     /// Runs a rebalance to completion. If the volfile has `decommissioned-bricks`, it drains those
     /// subvolumes. Files that cannot be migrated are logged, counted in `progress`, and stay usable.
     /// Fails with ENOTCONN if a brick is offline; call it again later to resume. EINTR if it was stopped.
-    pub async fn run(self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<()> {
-        let (volume, pass, tally) = (self.volume, Pass::Layouts, PassStats::default());
+    pub async fn rebalance(&self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<()> {
+        let (volume, pass, tally) = (self, Pass::Layouts, PassStats::default());
         let mut crawl = Crawl { volume, plan, progress, pass, tally, is_in_internal_trash: false };
         crawl.check()?;
         self.subvolumes.iter().for_each(|subvolume| subvolume.lock_as_internal_client(dht_caller().pid));
         // `remove-brick` leaves layouts uncommitted. It renumbers subvolumes, so upstream's client then
         // replaces link files. With a committed layout a concurrent lookup would miss the file, and a shard
         // would read as zeros.
-        let is_removal = self.volume.options.is_decommissioned.contains(&true);
+        let is_removal = self.options.is_decommissioned.contains(&true);
         let commit = format!("{}\0", plan.commit_hash ^ u32::from(is_removal));
         for at in 0..self.subvolumes.len() {
-            self.volume.inode_on(at, ROOT).strict().set_xattr(VOLUME_COMMIT, commit.as_bytes()).await?;
+            self.inode_on(at, ROOT).strict().set_xattr(VOLUME_COMMIT, commit.as_bytes()).await?;
         }
         let work = crawl.run(Pass::Layouts).await?.work;
         progress.work_done.store(0, Relaxed);
         progress.work_total.store(work, Relaxed);
         for number in (0..PASSES_MAX).filter(|_| plan.moves_data) {
-            let _ = self.volume.transport.sleep(LAYOUT_GRACE).await;
+            let _ = self.transport.sleep(LAYOUT_GRACE).await;
             let tally = crawl.run(Pass::Files { is_first: number == 0 }).await?;
             if tally.failures == 0 && tally.leaving == 0 {
                 break;
@@ -84,7 +83,7 @@ impl Rebalancer<'_> {
             let sets = plan.subvolumes.iter().filter_map(|at| self.subvolumes.get(*at)?.replicas());
             for subvolume in sets.filter(|_| tally.failures > 0) {
                 for member in 0..subvolume.replica_count() {
-                    subvolume.names().clean_anonymous_dir(member, true).await?;
+                    subvolume.clean_anonymous_dir(member, true).await?;
                 }
             }
         }
@@ -122,10 +121,10 @@ impl Crawl<'_> {
                 gfid == INTERNAL_TRASH_GFID || stack.iter().any(|(_, it)| it.gfid == INTERNAL_TRASH_GFID);
             let visit = async {
                 let (caller, place) = (&dht_caller(), Loc::Name(parent, &name));
-                let (directory, _) = match self.volume.directories().lookup(caller, place, gfid).await {
+                let (directory, _) = match self.volume.lookup_directory(caller, place, gfid).await {
                     // The directory has been replaced, or lacks its gfid on some subvolume.
                     Err(Errno::AGAIN | Errno::NODATA) => {
-                        Box::pin(self.volume.resolver().lookup_strictly(caller, &above, &name)).await?
+                        Box::pin(self.volume.lookup_strictly(caller, &above, &name)).await?
                     }
                     found => found?,
                 };
@@ -147,7 +146,7 @@ impl Crawl<'_> {
     async fn visit(&mut self, directory: &Arc<Inode>) -> Result<BTreeSet<(Vec<u8>, Gfid)>> {
         let (volume, plan) = (self.volume, self.plan);
         let mark = if plan.moves_data { MIGRATING } else { UNCOMMITTED };
-        let layout = volume.rebalancer().fix_layout(directory.gfid, mark, plan.commit_hash).await?;
+        let layout = volume.fix_layout(directory.gfid, mark, plan.commit_hash).await?;
         let mut children = BTreeSet::new();
         for at in 0..volume.subvolumes.len() {
             let is_own = plan.moves_data && plan.subvolumes.contains(&at);
@@ -156,7 +155,7 @@ impl Crawl<'_> {
                 continue;
             }
             if !plan.moves_data && volume.subvolumes[at].can_list_bare() {
-                volume.rebalancer().add_subdirectories(directory, at, &mut children).await?;
+                volume.add_subdirectories(directory, at, &mut children).await?;
                 self.check()?;
                 continue;
             }
@@ -169,7 +168,7 @@ impl Crawl<'_> {
             }
             let mut cursor = Cursor::on(at);
             let listed = async {
-                while let Some(batch) = volume.lister().fetch(&dht_caller(), directory, &mut cursor).await? {
+                while let Some(batch) = volume.fetch_batch(&dht_caller(), directory, &mut cursor).await? {
                     let entries = batch.into_iter().filter(|entry| !entry.is_private());
                     let (directories, files): (Vec<_>, Vec<_>) = entries.partition(DirEntry::is_directory);
                     children.extend(directories.into_iter().map(|entry| (entry.name, entry.attributes.gfid)));
@@ -180,9 +179,9 @@ impl Crawl<'_> {
                 }
                 Ok(())
             };
-            listed.await.inspect_err(|_| volume.lister().close_cursor(directory, &mut cursor))?;
+            listed.await.inspect_err(|_| volume.close_cursor(directory, &mut cursor))?;
             if has_work && self.pass != Pass::Layouts && self.tally.failures == failures {
-                volume.rebalancer().hand_over(directory.gfid, &layout, at).await?;
+                volume.hand_over(directory.gfid, &layout, at).await?;
                 self.set_commit(directory.gfid, &layout, at, plan.commit_hash).await?;
             }
         }
@@ -203,7 +202,7 @@ impl Crawl<'_> {
             }
             new
         };
-        self.volume.rebalancer().update_layout(gfid, update).await.map(drop)
+        self.volume.update_layout(gfid, update).await.map(drop)
     }
 
     async fn process_files<'e>(

@@ -52,7 +52,7 @@ impl Candidate<'_> {
         ensure(!self.progress.stop.load(Relaxed), Errno::INTR)?;
         let hashed = self.layout.hashed_subvolume(self.name).ok_or(Errno::IO)?;
         if self.is_in_migration {
-            volume.migrations().recover(at, self.gfid, &[self.name()]).await?;
+            volume.recover_migration(at, self.gfid, &[self.name()]).await?;
         }
         if hashed == at {
             return Ok(Outcome::Settled);
@@ -60,7 +60,7 @@ impl Candidate<'_> {
         let mut names = vec![self.name()];
         let outcome = if moves { self.migrate(hashed, &mut names).await? } else { Outcome::Settled };
         for (parent, name) in names {
-            optional(volume.link_files().repair(parent, &name).await)?;
+            optional(volume.repair_link_file(parent, &name).await)?;
         }
         Ok(outcome)
     }
@@ -105,8 +105,8 @@ impl Candidate<'_> {
 
     /// A file that was put on its brick directly has no gfid until a client looks it up.
     async fn assign_gfid(&self) -> Result<()> {
-        let parent = self.volume.resolver().resolve(self.parent).await?;
-        self.volume.resolver().lookup_strictly(&dht_caller(), &parent, self.name).await.map(drop)
+        let parent = self.volume.resolve(self.parent).await?;
+        self.volume.lookup_strictly(&dht_caller(), &parent, self.name).await.map(drop)
     }
 
     async fn attempt(

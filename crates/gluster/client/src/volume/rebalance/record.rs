@@ -95,7 +95,7 @@ impl SubvolumeInode<'_> {
         candidates.extend(self.subvolume().healer().hidden_names(self.gfid).await);
         let mut names = Vec::new();
         for (parent, name) in candidates {
-            if !self.subvolume().replicas().is_some_and(|set| set.names().is_anonymous_dir(parent))
+            if !self.subvolume().replicas().is_some_and(|set| set.is_anonymous_dir(parent))
                 && self.has_name(parent, &name).await?
             {
                 names.push((parent, name));

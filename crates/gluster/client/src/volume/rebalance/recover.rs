@@ -10,18 +10,23 @@ use super::migrate::{Migration, clear_marks, remove_retired_source};
 use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
 use crate::errno::optional;
 use crate::layout::LINK;
-use crate::volume::Migrations;
+use crate::volume::Volume;
 use crate::volume::entry_ops::LINK_MODE;
 use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
 use crate::volume::rename::FILE_MIGRATE_DOMAIN;
 use crate::volume::subvolume_inode::SubvolumeInode;
 use crate::{Errno, Result};
 
-impl Migrations<'_> {
+impl Volume {
     /// Waits for a running rebalance migration of the file `gfid`, or completes or rolls back an abandoned
     /// one. `at` is the index of the migration's source or destination subvolume.
-    pub(in crate::volume) async fn recover(self, at: usize, gfid: Gfid, known: &[Name]) -> Result<()> {
-        let here = self.volume.inode_on(at, gfid).strict();
+    pub(in crate::volume) async fn recover_migration(
+        &self,
+        at: usize,
+        gfid: Gfid,
+        known: &[Name],
+    ) -> Result<()> {
+        let here = self.inode_on(at, gfid).strict();
         let other = here.inspect().await?.iter().find_map(|replica| replica.link_to);
         for at in other.into_iter().chain([at]) {
             let file = SubvolumeInode { at, ..here };
@@ -31,8 +36,8 @@ impl Migrations<'_> {
     }
 
     /// Frees the data that an abandoned migration has left in the link file `gfid` on subvolume `at`.
-    pub(in crate::volume) async fn discard_abandoned_copy(self, at: usize, gfid: Gfid) -> Result<()> {
-        let copy = self.volume.inode_on(at, gfid).strict();
+    pub(in crate::volume) async fn discard_abandoned_copy(&self, at: usize, gfid: Gfid) -> Result<()> {
+        let copy = self.inode_on(at, gfid).strict();
         let link_to = copy.inspect().await?.iter().find_map(|replica| replica.link_to);
         let Some(other) = link_to.filter(|other| *other != at) else { return Ok(()) };
         let file = SubvolumeInode { at: other, ..copy };

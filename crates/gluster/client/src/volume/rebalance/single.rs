@@ -7,24 +7,23 @@ use super::file::Candidate;
 use super::record::Name;
 use super::{Outcome, RebalancePlan, RebalanceProgress, SkipReason};
 use crate::layout::{Layout, MIGRATING, UNCOMMITTED};
-use crate::volume::Rebalancer;
+use crate::volume::Volume;
 use crate::volume::subvolume_inode::dht_caller;
 use crate::{Errno, Result};
 
-impl Rebalancer<'_> {
+impl Volume {
     /// Moves a file to the subvolume to which its name hashes. With `is_forced`, that may be the fuller one.
     /// This volume must hold no leases.
     /// Fails with EEXIST if the file is there already; EISDIR; EMLINK, ENOSPC or EBUSY if a rebalance would skip it.
-    pub async fn migrate_file(self, gfid: Gfid, is_forced: bool) -> Result<()> {
-        let file = self.volume.resolver().resolve(gfid).await?;
+    pub async fn migrate_file(&self, gfid: Gfid, is_forced: bool) -> Result<()> {
+        let file = self.resolve(gfid).await?;
         if file.is_directory() {
             return Err(Errno::ISDIR);
         }
         let at = file.subvolume();
-        let names = self.volume.inode_on(at, gfid).names(&[]).await?;
+        let names = self.inode_on(at, gfid).names(&[]).await?;
         let &(parent, ref name): &Name = names.first().ok_or(Errno::NODATA)?;
-        let layout =
-            self.volume.layout(&dht_caller(), &*self.volume.resolver().resolve(parent).await?).await?;
+        let layout = self.layout(&dht_caller(), &*self.resolve(parent).await?).await?;
         if layout.hashed_subvolume(name) != Some(at) && !layout.is_migrating() {
             // The mark stays until the next rebalance, because other migrations may rely on it.
             let mark = |old: &Layout| {
@@ -33,7 +32,7 @@ impl Rebalancer<'_> {
                 new
             };
             self.update_layout(parent, mark).await?;
-            let _ = self.volume.transport.sleep(LAYOUT_GRACE).await;
+            let _ = self.transport.sleep(LAYOUT_GRACE).await;
         }
         let plan = RebalancePlan {
             commit_hash: UNCOMMITTED,
@@ -42,7 +41,7 @@ impl Rebalancer<'_> {
             subvolumes: vec![at],
             parallelism: 1,
         };
-        let (volume, plan, progress, layout) = (self.volume, &plan, &RebalanceProgress::default(), &*layout);
+        let (volume, plan, progress, layout) = (self, &plan, &RebalanceProgress::default(), &*layout);
         let is_in_migration = volume.inode_on(at, gfid).lookup().await?.link_to.is_some();
         let file = Candidate { volume, plan, progress, parent, layout, at, name, gfid, is_in_migration };
         match file.process(true).await? {

@@ -6,7 +6,7 @@ use gluster_format::Gfid;
 
 use crate::replicate::Loc;
 use crate::subvolume::Subvolume;
-use crate::volume::Rebalancer;
+use crate::volume::Volume;
 use crate::volume::entry_ops::is_directory;
 use crate::volume::listing::{Cursor, DT_DIR, DirEntry};
 use crate::volume::subvolume_inode::dht_caller;
@@ -18,17 +18,17 @@ const DT_UNKNOWN: u32 = 0;
 /// Names of directories with their gfids. The gfid is zero where a lookup did not show it.
 type Subdirectories = BTreeSet<(Vec<u8>, Gfid)>;
 
-impl Rebalancer<'_> {
+impl Volume {
     /// Adds the subdirectories that `directory` has on subvolume `at` to `known`, unless their names are there.
     pub(super) async fn add_subdirectories(
-        self,
+        &self,
         directory: &Inode,
         at: usize,
         known: &mut Subdirectories,
     ) -> Result<()> {
-        let (lister, mut cursor) = (self.volume.lister(), Cursor::names_on(at));
+        let mut cursor = Cursor::names_on(at);
         let list = async {
-            while let Some(batch) = lister.fetch(&dht_caller(), directory, &mut cursor).await? {
+            while let Some(batch) = self.fetch_batch(&dht_caller(), directory, &mut cursor).await? {
                 let may_be_directory =
                     |it: &DirEntry| matches!(it.kind, DT_DIR | DT_UNKNOWN) && !it.is_private();
                 for entry in batch.into_iter().filter(may_be_directory) {
@@ -37,7 +37,7 @@ impl Rebalancer<'_> {
             }
             Ok(())
         };
-        list.await.inspect_err(|_| lister.close_cursor(directory, &mut cursor))
+        list.await.inspect_err(|_| self.close_cursor(directory, &mut cursor))
     }
 }
 

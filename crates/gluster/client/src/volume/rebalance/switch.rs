@@ -7,29 +7,29 @@
 use super::record::{MigrationRecord, RECORD};
 use crate::errno::{ensure, optional};
 use crate::replicate::{HeldLocks, LookupResult};
-use crate::volume::Migrations;
+use crate::volume::Volume;
 use crate::{Errno, Inode, Result};
 
 /// How often one client operation tries to finish an abandoned migration of its file. If the file is still
 /// marked as migrating after that, source and destination have diverged, and must stay usable.
 const ATTEMPTS_MAX: usize = 4;
 
-impl<'v> Migrations<'v> {
+impl Volume {
     /// Takes a file's metadata lock, even on a single brick, at a time when no migration is about to replace
     /// the source with the destination. Fails with ESTALE if the file has left subvolume `at`.
-    pub(in crate::volume) async fn lock_outside_switch(
-        self,
+    pub(in crate::volume) async fn lock_outside_switch<'v>(
+        &'v self,
         inode: &Inode,
         at: usize,
     ) -> Result<HeldLocks<'v>> {
         let mut attempts: usize = 0;
         loop {
-            let change = self.volume.metadata_transaction(at, inode.gfid, None);
+            let change = self.metadata_transaction(at, inode.gfid, None);
             let held = self.subvolumes[at].lock(change.locks).await?;
             let is_switching = async {
-                let found = self.volume.inode_on(at, inode.gfid).lookup().await?;
+                let found = self.inode_on(at, inode.gfid).lookup().await?;
                 if found.link_to.is_some() {
-                    self.confirm_on(inode, at).await?;
+                    self.confirm_migration_on(inode, at).await?;
                 }
                 Ok(attempts < ATTEMPTS_MAX && self.is_switching(inode, at, &found).await?)
             };
@@ -48,16 +48,16 @@ impl<'v> Migrations<'v> {
     /// destination replaces the source. Asking a quorum is enough, because the rebalance process records this
     /// stage on every brick before it continues.
     pub(in crate::volume) async fn is_switching(
-        self,
+        &self,
         inode: &Inode,
         at: usize,
         found: &LookupResult,
     ) -> Result<bool> {
-        let Some(other) = found.link_to.as_ref().and_then(|link| self.volume.subvolume_named(link)) else {
+        let Some(other) = found.link_to.as_ref().and_then(|link| self.subvolume_named(link)) else {
             return Ok(false);
         };
         for at in [at, other] {
-            let replicas = self.volume.inode_on(at, inode.gfid).reachable_replicas(&[RECORD]).await?;
+            let replicas = self.inode_on(at, inode.gfid).reachable_replicas(&[RECORD]).await?;
             let mut records = replicas.iter().filter_map(|(_, xattrs)| MigrationRecord::from_xattrs(xattrs));
             if records.any(|record| record == MigrationRecord::Verified) {
                 return Ok(true);
@@ -68,12 +68,12 @@ impl<'v> Migrations<'v> {
 
     /// Waits until a file's migration has replaced the source with the destination, or recovers the migration
     /// if it was abandoned. Fails with ESTALE if the file is then no longer on subvolume `at`.
-    pub(in crate::volume) async fn finish_switch(self, inode: &Inode, at: usize) -> Result<()> {
-        match self.recover(at, inode.gfid, &[]).await {
+    pub(in crate::volume) async fn finish_switch(&self, inode: &Inode, at: usize) -> Result<()> {
+        match self.recover_migration(at, inode.gfid, &[]).await {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(errno) => return Err(errno),
         }
-        optional(self.volume.resolver().find_file(inode.gfid).await)?;
+        optional(self.find_file(inode.gfid).await)?;
         ensure(inode.subvolume() == at, Errno::STALE)
     }
 }

@@ -80,8 +80,7 @@ impl Connection {
         }
         for gfid in upcalls.migrated {
             let Some(volume) = self.volume.lock().upgrade() else { break };
-            self.reactor
-                .spawn_local(move || async move { volume.descriptors().follow_migration(gfid).await });
+            self.reactor.spawn_local(move || async move { volume.follow_migration(gfid).await });
         }
         if let Some(leasing) = &self.leasing
             && !upcalls.recalled.is_empty()
