@@ -37,7 +37,8 @@ pub fn run(workspace: &Workspace, lockstep: Option<PathBuf>) -> anyhow::Result<b
         Some(path) => path,
         None => workspace.build_programs(&["lockstep"], Profile::Dev)?.join("lockstep"),
     };
-    let (root, book) = (workspace.root(), workspace.target_dir().join("book"));
+    let root = workspace.root();
+    let book = workspace.target_dir().join("book");
     let mut pages = read(root, "docs", "md")?;
     for path in site::PAGES_OUTSIDE_DOCS {
         pages.insert((*path).to_owned(), fs::read_to_string(root.join(path)).context(*path)?);
@@ -82,8 +83,8 @@ fn add_reference(pages: &mut Files, lockstep: &Path) -> anyhow::Result<()> {
 }
 
 fn undocumented_variables(pages: &Files, sources: &Files) -> Vec<String> {
-    let (variable, page) =
-        (pattern(r#""(LOCKSTEP_[A-Z_]+)""#), text(pages, "docs/reference/lockstep-environment.7.md"));
+    let variable = pattern(r#""(LOCKSTEP_[A-Z_]+)""#);
+    let page = text(pages, "docs/reference/lockstep-environment.7.md");
     let used =
         shipped(sources).flat_map(|(path, code)| captures(&variable, code).map(move |name| (path, name)));
     used.filter(|(_, name)| !JOURNAL_FIELDS.contains(name) && !page.contains(&format!("`{name}`")))

@@ -359,7 +359,8 @@ pub fn need(what: &str) -> Option<&'static Need> {
 /// Returns the Debian packages and the Cargo tools that the development tasks `what` need, directly or
 /// through the tasks that they include, without duplicates.
 pub fn wanted(what: &[&'static Need]) -> (Vec<&'static str>, Vec<Tool>) {
-    let (mut packages, mut crates) = (Vec::new(), Vec::new());
+    let mut packages = Vec::new();
+    let mut crates = Vec::new();
     for row in what {
         let included: Vec<_> = row.includes.iter().filter_map(|name| need(name)).collect();
         let (more_packages, more_crates) = wanted(&included);

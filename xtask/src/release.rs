@@ -124,7 +124,8 @@ mod tests {
     #[test]
     fn a_release_is_built_from_history_once() {
         let directory = tempfile::tempdir().unwrap();
-        let (root, target) = (directory.path(), directory.path().join("target"));
+        let root = directory.path();
+        let target = directory.path().join("target");
         let release = project(root);
         let program = release.program(root, &target).unwrap();
         assert_eq!(process::output(&mut Command::new(&program)).unwrap(), (true, "old".to_owned()));

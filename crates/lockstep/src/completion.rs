@@ -59,7 +59,8 @@ pub fn complete(line: &str) -> String {
 
 /// Returns the words that may follow `words` in `command`. `last` is the unfinished word.
 fn candidates(mut command: &Command, words: &[&str], last: &str) -> Candidates {
-    let (mut operands, mut awaiting_value) = (0, None);
+    let mut operands = 0;
+    let mut awaiting_value = None;
     for word in words {
         if awaiting_value.take().is_some() {
             continue;
@@ -68,7 +69,8 @@ fn candidates(mut command: &Command, words: &[&str], last: &str) -> Candidates {
             awaiting_value = option(command, word)
                 .filter(|arg| arg.get_action().takes_values() && !arg.is_require_equals_set());
         } else if let Some(subcommand) = command.find_subcommand(word) {
-            (command, operands) = (subcommand, 0);
+            command = subcommand;
+            operands = 0;
         } else {
             operands += 1;
         }

@@ -26,11 +26,13 @@ fn file_of(personality: &Personality) -> String {
 pub fn page(file: &str) -> Option<Page> {
     let (mut page, group);
     if let Some(topic) = TOPICS.iter().find(|topic| topic.file == file) {
-        (page, group) = (Page::new(file, topic.about), topic.group);
+        page = Page::new(file, topic.about);
+        group = topic.group;
         (topic.write)(&mut page);
     } else {
         let personality = PERSONALITIES.iter().find(|personality| file_of(personality) == file)?;
-        (page, group) = (Page::new(file, &personality.about()), Some(personality.group));
+        page = Page::new(file, &personality.about());
+        group = Some(personality.group);
         commands::write(&mut page, &personality.command());
     }
     let topics =

@@ -32,7 +32,9 @@ fn can_run(test: &str, program: &str) -> bool {
 
 #[test]
 fn help_manual_and_completions_agree() {
-    let (overview, pages, names) = (lockstep(&["--help"]), lockstep(&["--manual"]), completions("lockstep "));
+    let overview = lockstep(&["--help"]);
+    let pages = lockstep(&["--manual"]);
+    let names = completions("lockstep ");
     assert!(names.len() > 30);
     for name in &names {
         assert!(overview.contains(&format!("\n  {name} ")), "{name}");

@@ -19,7 +19,8 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
         };
         let slowest = found.create_ms.iter().copied().fold(0.0, f64::max);
         let last = found.create_ms[claims - claims / 10..].to_vec();
-        let (second, mounted) = (Some(Goal::AtMost(1000.0)), found.mount_ms.len());
+        let second = Some(Goal::AtMost(1000.0));
+        let mounted = found.mount_ms.len();
         report.figures.extend([
             figure(&format!("creating each of {claims} claims"), "ms", second, found.create_ms),
             figure("the last tenth", "ms", second, last),

@@ -47,10 +47,12 @@ pub const HEADER: &str = "                                          disk      FU
 
 impl std::fmt::Display for Comparison {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (original, ours) = (self.sorted(&self.original), self.sorted(&self.ours));
+        let original = self.sorted(&self.original);
+        let ours = self.sorted(&self.ours);
         let median = |values: &[f64]| values.get(values.len() / 2).copied().unwrap_or(f64::NAN);
         let best = original.first().copied().unwrap_or(f64::NAN);
-        let (theirs, ours) = (median(&original), median(&ours));
+        let theirs = median(&original);
+        let ours = median(&ours);
         let decimals = if theirs < 100.0 { 3 } else { 0 };
         let [disk, floor] = [&self.disk, &self.floor].map(|values| match median(&self.sorted(values)) {
             value if value.is_nan() => String::new(),

@@ -147,7 +147,8 @@ fn figures(lab: &DrbdLab, report: &Report, rounds: usize) -> anyhow::Result<Vec<
     let [mut copies, mut syncs] = [Vec::new(), Vec::new()];
     // The first round only allocates the space that later rounds write to.
     for round in 0..=rounds {
-        let (copy, sync) = (lab.copy_mib_per_s()?, lab.sync_mib_per_s()?);
+        let copy = lab.copy_mib_per_s()?;
+        let sync = lab.sync_mib_per_s()?;
         if round > 0 {
             copies.push(copy);
             syncs.push(sync);

@@ -23,7 +23,8 @@ fn measure(fsck: &Fsck, options: &str, image: &Path) -> anyhow::Result<[f64; 2]>
     let begun = Instant::now();
     let output =
         Command::new("time").args(["--format", "%M"]).args(fsck.words()).arg(options).arg(image).output()?;
-    let (seconds, errors) = (begun.elapsed().as_secs_f64(), String::from_utf8_lossy(&output.stderr));
+    let seconds = begun.elapsed().as_secs_f64();
+    let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(
         output.status.success(),
         "{:?}: {}{errors}",

@@ -98,7 +98,8 @@ fn slower(races: &mut [Race], outputs: &[String; 2]) -> anyhow::Result<()> {
 /// Measures the DLM engine's throughput on a single node, without I/O.
 fn engine() -> Figure {
     let mut space = Lockspace::new(1, vec![1]);
-    let (begun, mut done) = (Instant::now(), 0_u64);
+    let begun = Instant::now();
+    let mut done = 0_u64;
     let mut out: Vec<Effect> = Vec::new();
     while begun.elapsed() < ENGINE_TIME {
         for number in 0..1000_u32 {
@@ -122,7 +123,8 @@ fn engine() -> Figure {
 /// Measures what JSON adds to a lock request: encoding and decoding the request and its completion.
 fn framing() -> anyhow::Result<Figure> {
     const TIMES: u32 = 20_000;
-    let (lock, name): (u64, Vec<u8>) = (4711, format!("{:8x}{:16x}", 2, 4711).into_bytes());
+    let lock: u64 = 4711;
+    let name: Vec<u8> = format!("{:8x}{:16x}", 2, 4711).into_bytes();
     let request =
         ClientRequest::Lock { lock, name, mode: Mode::Ex, flags: Flags::default(), wants_bast: true };
     let state = Lksb {

@@ -52,7 +52,8 @@ fn mirror(pair: &mut Pair, rounds: usize) -> anyhow::Result<Vec<Race>> {
         count_writes(pair, 1)?;
         for _ in 0..rounds {
             // The difference leaves out the cost of starting the scripts.
-            let (one, many): ([f64; 2], [f64; 2]) = (count_writes(pair, 1)?, count_writes(pair, 1 + WRITES)?);
+            let one: [f64; 2] = count_writes(pair, 1)?;
+            let many: [f64; 2] = count_writes(pair, 1 + WRITES)?;
             for (node, race) in races.iter_mut().enumerate() {
                 race.entrants[index].1.push((many[node] - one[node]) / f64::from(WRITES));
             }

@@ -82,7 +82,8 @@ fn locks(keep: bool) -> anyhow::Result<()> {
         || frame::receive(&mut from, "news", None).and_then(|payload| frame::decode("news", &payload));
     ensure!(matches!(receive()?, ClientEvent::Joined { .. }), "no lockspace");
     let mut lock = |number: u64, name: String, mode: Mode| {
-        let (name, flags) = (name.into_bytes(), Flags::default());
+        let name = name.into_bytes();
+        let flags = Flags::default();
         let begun = Instant::now();
         frame::send(
             &mut to,
@@ -104,8 +105,10 @@ fn locks(keep: bool) -> anyhow::Result<()> {
     }
     for (at, place) in (0..).zip(["here", "there"]) {
         // The first node to lock a resource becomes its master.
-        for number in (0..NAMES).filter(|_| place == "here") {
-            lock(number, format!("{place} {number}"), Mode::Nl)?;
+        if place == "here" {
+            for number in 0..NAMES {
+                lock(number, format!("{place} {number}"), Mode::Nl)?;
+            }
         }
         let times =
             (0..NAMES).map(|number| lock((at + 1) * NAMES + number, format!("{place} {number}"), Mode::Pr));
@@ -118,7 +121,8 @@ fn turns(address: SocketAddr, file: &Path, begins: bool) -> anyhow::Result<()> {
     let mut other = if begins { client(address)? } else { TcpStream::connect(address)? };
     other.set_nodelay(true)?;
     let file = OpenOptions::new().write(true).open(file)?;
-    let (mut after_theirs, mut after_own) = (Vec::new(), Vec::new());
+    let mut after_theirs = Vec::new();
+    let mut after_own = Vec::new();
     for turn in 0..TURNS {
         if turn > 0 || !begins {
             other.read_exact(&mut [0])?;
@@ -136,7 +140,8 @@ fn turns(address: SocketAddr, file: &Path, begins: bool) -> anyhow::Result<()> {
 
 fn writes(file: &Path) -> anyhow::Result<()> {
     let file = OpenOptions::new().write(true).open(file)?;
-    let (begun, mut count) = (Instant::now(), 0_u64);
+    let begun = Instant::now();
+    let mut count = 0_u64;
     while begun.elapsed() < Duration::from_secs(1) {
         file.write_all_at(&count.to_le_bytes(), 0)?;
         count += 1;

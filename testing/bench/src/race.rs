@@ -37,7 +37,8 @@ impl Race {
 
     /// Returns how many times better the median of `one` is than that of `other`.
     pub fn ratio_of(&self, one: &str, other: &str) -> f64 {
-        let (one, other) = (self.median(one), self.median(other));
+        let one = self.median(one);
+        let other = self.median(other);
         if self.is_rate { one / other } else { other / one }
     }
 }

@@ -65,8 +65,8 @@ fn compare(name: &str, file: &Path, rounds: usize, report: &mut Report) -> anyho
         goal,
         values: Vec::new(),
     };
-    let (mut own, mut other) =
-        (figure("Lockstep", Some(Goal::AtMost(SECONDS_MAX))), figure("Pacemaker", None));
+    let mut own = figure("Lockstep", Some(Goal::AtMost(SECONDS_MAX)));
+    let mut other = figure("Pacemaker", None);
     let mut differing: usize = 0;
     for _ in 0..rounds {
         let (seconds, actions) = measure(ours(file))?;

@@ -112,7 +112,8 @@ impl Coverage {
 }
 
 fn counters() -> &'static mut [u8] {
-    let (first, count) = (FIRST.load(Relaxed), COUNT.load(Relaxed));
+    let first = FIRST.load(Relaxed);
+    let count = COUNT.load(Relaxed);
     if first.is_null() {
         return &mut [];
     }

@@ -80,12 +80,14 @@ impl Executor {
 /// The fuzzer's watchdog thread. If one input runs too long, saves that input and exits the process, since a
 /// looping thread cannot be stopped.
 fn watch(target: &str, watched: &Mutex<Current>) {
-    let (mut number, mut since) = (0, processor_time());
+    let mut number = 0;
+    let mut since = processor_time();
     loop {
         std::thread::sleep(Duration::from_millis(500));
         let current = watched.lock();
         if current.number != number {
-            (number, since) = (current.number, processor_time());
+            number = current.number;
+            since = processor_time();
         } else if processor_time() - since > INPUT_TIME_MAX {
             match corpus::save_failure(target, &current.input) {
                 Ok(path) => println!("fuzz {target}: hangs on {}", path.display()),

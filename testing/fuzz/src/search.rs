@@ -65,7 +65,8 @@ pub fn run(target: &'static Target, time: Duration, seed: u64) -> anyhow::Result
             }
         }
     }
-    let (executions, seconds) = (explorer.executions, (processor_time() - begun).as_secs_f64());
+    let executions = explorer.executions;
+    let seconds = (processor_time() - begun).as_secs_f64();
     let guided = explorer.coverage.map_or_else(String::new, |coverage| {
         format!(", {} edges passed by {} inputs more", coverage.edges(), inputs.len() - checked_in)
     });

@@ -33,8 +33,8 @@ impl Targets {
         let first = SUPERBLOCK_OFFSET >> reader.geometry.block.shift();
         for addr in first..reader.device_blocks() {
             let block = reader.block(addr)?;
-            let (dinode, is_in_journal) =
-                (Dinode::from_block(&block)?, journals.binary_search(&addr).is_ok());
+            let dinode = Dinode::from_block(&block)?;
+            let is_in_journal = journals.binary_search(&addr).is_ok();
             let name = match BlockKind::of(&block) {
                 None => continue,
                 Some(BlockKind::LogHeader) => continue,

@@ -93,7 +93,8 @@ impl Device for Disk {
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
-        let (state, mut done) = (self.state.lock(), 0);
+        let state = self.state.lock();
+        let mut done = 0;
         for (page, at, len) in self.parts(offset, into.len())? {
             into[done..][..len]
                 .copy_from_slice(&state.pages.get(&page).map_or(&ZEROS, |page| page)[at..][..len]);
@@ -103,7 +104,8 @@ impl Device for Disk {
     }
 
     fn write_at(&self, from: &[u8], offset: u64) -> io::Result<()> {
-        let (mut state, mut done) = (self.state.lock(), 0);
+        let mut state = self.state.lock();
+        let mut done = 0;
         for (page, at, len) in self.parts(offset, from.len())? {
             let mut bytes = state.pages.remove(&page).map_or(ZEROS, |bytes| *bytes);
             bytes[at..][..len].copy_from_slice(&from[done..][..len]);

@@ -26,8 +26,8 @@ impl Inventory {
     pub fn of(device: &dyn Device) -> Self {
         let mut files = BTreeMap::new();
         let Ok(reader) = Reader::new(device) else { return Self(files) };
-        let (mut pending, mut seen) =
-            (Vec::from_iter(reader.path("/").map(|root| (String::new(), root))), HashSet::new());
+        let mut pending = Vec::from_iter(reader.path("/").map(|root| (String::new(), root)));
+        let mut seen = HashSet::new();
         while let Some((path, directory)) = pending.pop() {
             let names = reader.names(&directory).unwrap_or_default();
             for (name, _) in names.iter().filter(|(name, _)| name != "." && name != "..") {
@@ -44,8 +44,8 @@ impl Inventory {
     }
 
     pub fn survivors_in(&self, other: &Self) -> Survivors {
-        let (ours, theirs) =
-            (HashSet::<&u64>::from_iter(self.0.values()), HashSet::from_iter(other.0.values()));
+        let ours = HashSet::<&u64>::from_iter(self.0.values());
+        let theirs = HashSet::from_iter(other.0.values());
         let at_their_paths =
             self.0.iter().filter(|(path, digest)| other.0.get(*path) == Some(digest)).count();
         Survivors { intact: ours.intersection(&theirs).count(), at_their_paths }
@@ -53,7 +53,8 @@ impl Inventory {
 }
 
 fn digest(reader: &Reader<'_>, inode: &Inode) -> Option<u64> {
-    let (dinode, mut hasher) = (&inode.dinode, Xxh64::new(xattrs(reader, inode)?));
+    let dinode = &inode.dinode;
+    let mut hasher = Xxh64::new(xattrs(reader, inode)?);
     hasher.update([dinode.mode, dinode.uid].as_bytes());
     if dinode.is_directory() {
         return Some(hasher.digest());

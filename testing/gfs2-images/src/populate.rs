@@ -117,13 +117,15 @@ impl<'a> Filler<'a> {
 
     fn set_xattrs(&mut self, inode: u64, count: usize, length: usize) -> anyhow::Result<()> {
         (0..count).try_for_each(|number| {
-            let (name, value) = (format!("x{length}-{number}"), self.bytes(length));
+            let name = format!("x{length}-{number}");
+            let value = self.bytes(length);
             Ok(self.files.set_xattr(inode, Namespace::User, name.as_bytes(), &value, SetXattrMode::Create)?)
         })
     }
 
     fn fill(&mut self, root: u64, name: &str) -> anyhow::Result<()> {
-        let (block, top) = (self.block_bytes, self.create(root, name, FileType::Directory, b"")?);
+        let block = self.block_bytes;
+        let top = self.create(root, name, FileType::Directory, b"")?;
         let mut directory = top;
         for depth in 0..4 {
             directory = self.create(directory, &format!("level{depth}"), FileType::Directory, b"")?;
@@ -164,8 +166,8 @@ impl<'a> Filler<'a> {
             self.files.delete_unlinked(inode)?;
         }
         let old = name(1);
-        let (from, to) =
-            (EntryName { dir: many, name: old.as_bytes() }, EntryName { dir: top, name: b"moved" });
+        let from = EntryName { dir: many, name: old.as_bytes() };
+        let to = EntryName { dir: top, name: b"moved" };
         Ok(self.files.rename(from, to, RenameMode::Replace).map(drop)?)
     }
 }

@@ -56,13 +56,16 @@ fn seeds(count: u64) -> std::ops::Range<u64> {
 /// Cuts the power within each repair, at a random flush and with a random half of the writes that precede it.
 fn survives_damage_and_power_cuts(recipe: Recipe, count: u64) {
     let image = recipe.make().unwrap();
-    let (targets, all) = (Targets::of(&image.unmounted).unwrap(), Inventory::of(&image.unmounted));
+    let targets = Targets::of(&image.unmounted).unwrap();
+    let all = Inventory::of(&image.unmounted);
     assert_eq!(try_plan(&image.unmounted).1, [""; 0]);
     assert_eq!(all.survivors_in(&repair(&image.disk.copy(), "undamaged")), all.survivors_in(&all));
     for seed in seeds(count) {
-        let (disk, mut rng) = (image.disk.copy(), fastrand::Rng::with_seed(seed));
+        let disk = image.disk.copy();
+        let mut rng = fastrand::Rng::with_seed(seed);
         let context = format!("seed {seed}: {:?}", targets.damage(&disk, seed).unwrap());
-        let (cut, repairs) = (disk.copy(), plan(&disk, &context));
+        let cut = disk.copy();
+        let repairs = plan(&disk, &context);
         let mut epochs = disk.record(|| repairs.write().unwrap());
         assert_eq!(try_plan(&disk).1, [""; 0], "{context}");
         epochs.retain(|writes| !writes.is_empty());
@@ -74,8 +77,8 @@ fn survives_damage_and_power_cuts(recipe: Recipe, count: u64) {
                 FileSystem::open(Box::new(cut.copy()), &Options { is_nolock: true, ..Options::default() });
             assert!(matches!(mounted.err(), Some(OpenError::UnderRepair)), "{context}");
         }
-        let (whole, resumed) =
-            (all.survivors_in(&Inventory::of(&disk)), all.survivors_in(&repair(&cut, &context)));
+        let whole = all.survivors_in(&Inventory::of(&disk));
+        let resumed = all.survivors_in(&repair(&cut, &context));
         assert!(
             resumed.intact >= whole.intact,
             "{context}: {resumed:?} after a cut at flush {last}, {whole:?} without"
@@ -104,7 +107,8 @@ fn zero(disk: &Disk, blocks: std::ops::Range<u64>) {
 
 #[test]
 fn a_wiped_start_of_the_disk_costs_no_file() {
-    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let disk = PLAIN.disk.copy();
+    let all = Inventory::of(&PLAIN.disk);
     zero(&disk, 0..Reader::new(&disk).unwrap().system_file("quota").unwrap().addr + 1);
     assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all));
 }
@@ -140,7 +144,8 @@ fn files_of_height(disk: &Disk, height: u16) -> Vec<u64> {
 
 #[test]
 fn a_copy_of_an_inode_in_the_journal_does_not_decide_the_block_size() {
-    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let disk = PLAIN.disk.copy();
+    let all = Inventory::of(&PLAIN.disk);
     let inode = *files_of_height(&disk, 1).iter().find(|addr| *addr % 8 == 0).unwrap();
     zero(&disk, 0..256);
     disk.write_at(&block(&disk, inode), inode / 8 * 4096).unwrap();
@@ -149,7 +154,8 @@ fn a_copy_of_an_inode_in_the_journal_does_not_decide_the_block_size() {
 
 #[test]
 fn a_valid_superblock_with_a_wrong_block_size_costs_no_file() {
-    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let disk = PLAIN.disk.copy();
+    let all = Inventory::of(&PLAIN.disk);
     let size_and_shift = [1024_u32, 10].map(u32::to_be_bytes).concat();
     disk.write_at(&size_and_shift, SUPERBLOCK_OFFSET + 36).unwrap();
     assert_eq!(all.survivors_in(&repair(&disk, "")), all.survivors_in(&all));
@@ -157,7 +163,8 @@ fn a_valid_superblock_with_a_wrong_block_size_costs_no_file() {
 
 #[test]
 fn a_group_that_was_added_keeps_its_size_without_its_entry_and_its_header() {
-    let (small, disk) = (Disk::new(16 << 20), Disk::new(56 << 20));
+    let small = Disk::new(16 << 20);
+    let disk = Disk::new(56 << 20);
     Recipe::PLAIN.format(&small, 32).unwrap();
     let mut bytes = vec![0; 16 << 20];
     small.read_at(&mut bytes, 0).and_then(|()| disk.write_at(&bytes, 0)).unwrap();
@@ -231,7 +238,8 @@ fn damage_to_a_dirty_journal_that_spares_its_log_costs_no_file() {
     for offset in [first_pointer, first_pointer + 500 * 8, indirect * 4096, head * 4096 + 1000] {
         let disk = image.disk.copy();
         disk.write_at(&[0xff], offset).unwrap();
-        let (cut, repairs) = (disk.copy(), plan(&disk, ""));
+        let cut = disk.copy();
+        let repairs = plan(&disk, "");
         for writes in disk.record(|| repairs.write().unwrap()) {
             writes.iter().for_each(|(offset, bytes)| cut.write_at(bytes, *offset).unwrap());
             assert_eq!(all.survivors_in(&repair(&cut.copy(), "")), all.survivors_in(&all), "byte {offset}");
@@ -241,14 +249,16 @@ fn damage_to_a_dirty_journal_that_spares_its_log_costs_no_file() {
 
 #[test]
 fn a_journal_that_leads_into_a_file_never_overwrites_it() {
-    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let disk = PLAIN.disk.copy();
+    let all = Inventory::of(&PLAIN.disk);
     let journal =
         first_pointers(&disk, Reader::new(&disk).unwrap().system_file("jindex/journal0").unwrap().addr);
     let (_, data) = first_pointers(&disk, files_of_height(&disk, 1)[0])[0];
     // Without any log header, the whole journal is written.
     zero(&disk, journal[1].1..journal[1].1 + 2048);
     disk.write_at(&data.to_be_bytes(), journal[1].0).unwrap();
-    let (cut, repairs) = (disk.copy(), plan(&disk, ""));
+    let cut = disk.copy();
+    let repairs = plan(&disk, "");
     for writes in disk.record(|| repairs.write().unwrap()) {
         writes.iter().for_each(|(offset, bytes)| cut.write_at(bytes, *offset).unwrap());
         assert_eq!(all.survivors_in(&repair(&cut.copy(), "")), all.survivors_in(&all));
@@ -258,7 +268,8 @@ fn a_journal_that_leads_into_a_file_never_overwrites_it() {
 #[test]
 fn data_below_a_shared_indirect_block_is_not_allocated() {
     let disk = Recipe { is_full: true, ..Recipe::PLAIN }.make().unwrap().disk;
-    let (small, large) = (files_of_height(&disk, 1)[0], *files_of_height(&disk, 2).last().unwrap());
+    let small = files_of_height(&disk, 1)[0];
+    let large = *files_of_height(&disk, 2).last().unwrap();
     let [(_, indirect), (_, data)] = first_pointers(&disk, large)[..] else { panic!("the height is 2") };
     assert!(small < large);
     // These pointers of the small file are unused. Their copies take the last free blocks.
@@ -295,9 +306,11 @@ fn a_first_look_finds_a_damaged_resource_group() {
 
 #[test]
 fn a_lost_directory_leaves_its_files_in_lost_and_found() {
-    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let disk = PLAIN.disk.copy();
+    let all = Inventory::of(&PLAIN.disk);
     let addr = |path: &str| Reader::new(&disk).unwrap().path(path).unwrap().addr;
-    let (lost, below) = (addr("early/level0"), addr("early/level0/level1"));
+    let lost = addr("early/level0");
+    let below = addr("early/level0/level1");
     zero(&disk, lost..lost + 1);
     // The directory and its empty file are gone.
     assert_eq!(all.survivors_in(&repair(&disk, "")).intact, all.survivors_in(&all).intact - 2);
@@ -306,7 +319,8 @@ fn a_lost_directory_leaves_its_files_in_lost_and_found() {
 
 #[test]
 fn files_without_a_directory_and_a_bitmap_are_found() {
-    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let disk = PLAIN.disk.copy();
+    let all = Inventory::of(&PLAIN.disk);
     let reader = Reader::new(&PLAIN.disk).unwrap();
     let lost = reader.path("early/level0").unwrap().addr;
     zero(&disk, lost..lost + 1);
@@ -344,10 +358,12 @@ fn a_bad_log_descriptor_costs_no_other_transaction() {
 
 #[test]
 fn a_cycle_of_directories_gets_a_path_again() {
-    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let disk = PLAIN.disk.copy();
+    let all = Inventory::of(&PLAIN.disk);
     let reader = Reader::new(&PLAIN.disk).unwrap();
     let point = |directory: &str, name: &[u8], target: &str| {
-        let (mut directory, target) = (reader.path(directory).unwrap(), reader.path(target).unwrap().dinode);
+        let mut directory = reader.path(directory).unwrap();
+        let target = reader.path(target).unwrap().dinode;
         let at = find(&directory.body, name, gfs2_format::disk_hash(name)).unwrap().unwrap().0.offset;
         replace(&mut directory.body, at, target.num, target.file_type().unwrap().dirent_kind());
         disk.write_at(&directory.body, directory.addr * 4096 + DINODE_BYTES as u64).unwrap();
@@ -361,7 +377,8 @@ fn a_cycle_of_directories_gets_a_path_again() {
 
 #[test]
 fn an_inode_whose_address_leads_to_another_of_its_generation_is_kept() {
-    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let disk = PLAIN.disk.copy();
+    let all = Inventory::of(&PLAIN.disk);
     let reader = Reader::new(&PLAIN.disk).unwrap();
     let [damaged, other] = ["early/level0", "early/level0/level1/file1"].map(|it| reader.path(it).unwrap());
     let number = [damaged.dinode.num.formal_ino.get().to_be_bytes(), other.addr.to_be_bytes()].concat();
@@ -373,7 +390,8 @@ fn an_inode_whose_address_leads_to_another_of_its_generation_is_kept() {
 
 #[test]
 fn an_inode_with_a_wrong_address_is_kept_without_its_directory() {
-    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let disk = PLAIN.disk.copy();
+    let all = Inventory::of(&PLAIN.disk);
     let addr = |path: &str| Reader::new(&PLAIN.disk).unwrap().path(path).unwrap().addr;
     zero(&disk, addr("early/level0")..addr("early/level0") + 1);
     disk.write_at(&77_u64.to_be_bytes(), addr("early/level0/level1") * 4096 + 32).unwrap();
@@ -382,7 +400,8 @@ fn an_inode_with_a_wrong_address_is_kept_without_its_directory() {
 
 #[test]
 fn a_name_survives_the_loss_of_its_hash_and_length() {
-    let (disk, all) = (PLAIN.disk.copy(), Inventory::of(&PLAIN.disk));
+    let disk = PLAIN.disk.copy();
+    let all = Inventory::of(&PLAIN.disk);
     let directory = Reader::new(&PLAIN.disk).unwrap().path("early/level0").unwrap();
     let at = find(&directory.body, b"level1", gfs2_format::disk_hash(b"level1")).unwrap().unwrap().0.offset;
     disk.write_at(&[0xff; 6], directory.addr * 4096 + (DINODE_BYTES + at + 18) as u64).unwrap();
@@ -391,7 +410,9 @@ fn a_name_survives_the_loss_of_its_hash_and_length() {
 
 #[test]
 fn a_short_device_and_a_later_format_are_refused() {
-    let (short, later, mut start) = (Disk::new(64 << 20), PLAIN.disk.copy(), vec![0; 64 << 20]);
+    let short = Disk::new(64 << 20);
+    let later = PLAIN.disk.copy();
+    let mut start = vec![0; 64 << 20];
     later.read_at(&mut start, 0).and_then(|()| short.write_at(&start, 0)).unwrap();
     assert!(matches!(try_plan(&short).0.err(), Some(Error::ShortDevice { .. })));
     assert!(matches!(gfs2_check::is_clean(&short, &Findings::default()), Err(Error::ShortDevice { .. })));
@@ -402,14 +423,16 @@ fn a_short_device_and_a_later_format_are_refused() {
 
 #[test]
 fn an_undo_file_restores_only_the_disk_that_it_was_made_for() {
-    let (disk, mut file) = (PLAIN.disk.copy(), Vec::new());
+    let disk = PLAIN.disk.copy();
+    let mut file = Vec::new();
     let lost = Reader::new(&disk).unwrap().path("late/many").unwrap().addr;
     zero(&disk, lost..lost + 1);
-    let (damaged, repairs) = (disk.copy(), plan(&disk, ""));
+    let damaged = disk.copy();
+    let repairs = plan(&disk, "");
     undo::save(&repairs, &mut file).unwrap();
     repairs.write().unwrap();
-    let (repaired, restore) =
-        (disk.copy(), |file: &[u8], disk: &Disk| undo::restore(Cursor::new(file), disk, false));
+    let repaired = disk.copy();
+    let restore = |file: &[u8], disk: &Disk| undo::restore(Cursor::new(file), disk, false);
 
     let mut flipped = file.clone();
     flipped[file.len() / 2] ^= 1;
@@ -429,7 +452,8 @@ fn an_undo_file_restores_only_the_disk_that_it_was_made_for() {
     other.write_at(b"other", SUPERBLOCK_OFFSET + std::mem::offset_of!(Superblock, uuid) as u64).unwrap();
     assert!(matches!(undo::restore(Cursor::new(&file), &other, true), Err(UndoError::OtherFileSystem)));
 
-    let (whole, cut) = (disk.copy(), disk.copy());
+    let whole = disk.copy();
+    let cut = disk.copy();
     let writes = whole.record(|| _ = restore(&file, &whole).unwrap()).concat();
     writes[..writes.len() / 2].iter().for_each(|(offset, bytes)| cut.write_at(bytes, *offset).unwrap());
     let mounted = FileSystem::open(Box::new(cut.copy()), &Options::default());

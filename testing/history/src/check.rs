@@ -245,7 +245,8 @@ fn listings(spans: &[Span<Completed>]) -> anyhow::Result<()> {
     }
     for span in spans {
         let (FileOperation::List, Some(Outcome::Values(names))) = &span.operation else { continue };
-        let (begin, end) = (span.called_ns, span.returned_ns.unwrap_or(u64::MAX));
+        let begin = span.called_ns;
+        let end = span.returned_ns.unwrap_or(u64::MAX);
         let listed: HashSet<u64> = names.iter().copied().collect();
         ensure!(listed.len() == names.len(), "a name is listed twice");
         for (name, [enter, leave]) in &lifetimes {

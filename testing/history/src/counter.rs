@@ -18,9 +18,11 @@ fn ticks() -> u64 {
 /// Measures the frequency of the CPU's time stamp counter in kHz, by reading it before and after sleeping for
 /// `watched`.
 pub fn khz(watched: Duration) -> u64 {
-    let (begun, before) = (Instant::now(), ticks());
+    let begun = Instant::now();
+    let before = ticks();
     std::thread::sleep(watched);
-    let (elapsed, after) = (begun.elapsed(), ticks());
+    let elapsed = begun.elapsed();
+    let after = ticks();
     (u128::from(after - before) * 1_000_000 / elapsed.as_nanos()) as u64
 }
 

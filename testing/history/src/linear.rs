@@ -49,7 +49,8 @@ pub fn linearize<O: Object>(start: O, spans: &[Span<O::Operation>]) -> Result<()
             continue;
         }
         let place = open.iter().position(|one| *one == Some(at)).expect("a return follows its call");
-        let (mut next, mut seen) = (HashSet::new(), possible.clone());
+        let mut next = HashSet::new();
+        let mut seen = possible.clone();
         let mut due: Vec<_> = possible.into_iter().collect();
         while let Some((state, done)) = due.pop() {
             if done & 1 << place != 0 {

@@ -100,7 +100,8 @@ struct Mapped(NonNull<AtomicU64>);
 impl Mapped {
     fn open(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
-        let (access, shared) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED);
+        let access = ProtFlags::READ | ProtFlags::WRITE;
+        let shared = MapFlags::SHARED;
         // SAFETY: the kernel chooses the address, and the mapping is never unmapped.
         let address = unsafe { mmap(std::ptr::null_mut(), FILE_BYTES, access, shared, &file, 0)? };
         Ok(Self(NonNull::new(address.cast()).expect("mmap returns a non-null address")))
@@ -210,7 +211,8 @@ impl<'a> Thread<'a> {
     }
 
     fn choose(&mut self) -> FileOperation {
-        let (file, name) = (fastrand::u32(0..FILES), fastrand::u32(0..NAMES));
+        let file = fastrand::u32(0..FILES);
+        let name = fastrand::u32(0..NAMES);
         let kind = self.work.kinds[fastrand::usize(0..self.work.kinds.len())];
         match kind {
             Kind::Data if fastrand::bool() => FileOperation::Write(file, self.new_value()),

@@ -118,7 +118,8 @@ pub struct Image {
 impl Image {
     /// An image that runs `program`, as `/usr/bin/NAME`, with `arguments`. It has the libraries that the program needs.
     pub fn of_program(program: &Path, name: &str, arguments: &[&str]) -> anyhow::Result<Self> {
-        let (mut files, path) = (Tree::default(), format!("/usr/bin/{name}"));
+        let mut files = Tree::default();
+        let path = format!("/usr/bin/{name}");
         let architecture = programs::add(&mut files, program, &path)?;
         let entrypoint = [path].into_iter().chain(arguments.iter().map(|word| (*word).to_owned())).collect();
         Ok(Self { files, architecture, entrypoint })
@@ -140,8 +141,9 @@ impl Image {
 
     /// The archive, in which the image is called `REPOSITORY:TAG`.
     pub fn to_archive(&self, repository: &str, tag: &str, is_compressed: bool) -> io::Result<Vec<u8>> {
-        let (mut layout, layer, name) =
-            (Tree::default(), self.files.to_tar()?, format!("{repository}:{tag}"));
+        let mut layout = Tree::default();
+        let layer = self.files.to_tar()?;
+        let name = format!("{repository}:{tag}");
         let configuration = json!({
             "architecture": self.architecture,
             "os": "linux",

@@ -60,7 +60,8 @@ pub fn check(disk: &Path, allowed: &[&str]) -> anyhow::Result<()> {
 /// Like [`check`], and returns what fsck.gfs2 has printed.
 pub fn complaints(disk: &Path, allowed: &[&str]) -> anyhow::Result<String> {
     let finished = subprocess::finish(Command::new("fsck.gfs2").arg("-n").arg(disk), TIME_MAX)?;
-    let (status, complaints) = (finished.status, unexpected_lines(&finished, allowed));
+    let status = finished.status;
+    let complaints = unexpected_lines(&finished, allowed);
     let is_fine = complaints.is_empty() && (status == Some(0) || !allowed.is_empty());
     ensure!(is_fine, "fsck.gfs2 -n: status {status:?}:\n{}", complaints.join("\n"));
     Ok(finished.stdout + &finished.stderr)

@@ -116,7 +116,8 @@ impl Nodes {
         println!("joined");
         let mut locks = device(&format!("dlm_{LOCKSPACE}"))?;
         let known = LockTable::default();
-        let (mut results, names) = (locks.try_clone()?, Arc::clone(&known));
+        let mut results = locks.try_clone()?;
+        let names = Arc::clone(&known);
         let ends = Arc::new(AtomicBool::new(false));
         let shutdown_flag = Arc::clone(&ends);
         let printer = std::thread::spawn(move || print_results(&mut results, &names, &shutdown_flag));
@@ -247,7 +248,8 @@ fn print_results(results: &mut File, known: &LockTable, ends: &AtomicBool) -> an
         let tag = u64::from(word(24));
         let mut known = known.lock();
         let Some((name, id)) = known.get_mut(&tag) else { continue };
-        let (status, blocked) = (word(40) as i32, bytes[64]);
+        let status = word(40) as i32;
+        let blocked = bytes[64];
         if blocked != 0 {
             println!("{name} blocks {}", MODES[usize::from(blocked)]);
             continue;

@@ -85,7 +85,9 @@ pub(crate) fn command_line(
     disk: &Path,
 ) -> anyhow::Result<Vec<String>> {
     let guest = directory()?;
-    let (guest, shared_dir, disk) = (guest.display(), shared_dir.display(), disk.display());
+    let guest = guest.display();
+    let shared_dir = shared_dir.display();
+    let disk = disk.display();
     let emulator = emulator()?;
     let options = format!(
         "{emulator} -m {MEMORY} -no-reboot

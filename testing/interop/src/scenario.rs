@@ -247,7 +247,8 @@ pub fn run_concurrently<T: Listed + Sync>(
     }
     let mut tally = Tally::default();
     selected.retain(|scenario| !tally.skips(*scenario));
-    let (next, tally) = (AtomicUsize::new(0), Mutex::new(tally));
+    let next = AtomicUsize::new(0);
+    let tally = Mutex::new(tally);
     std::thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| {

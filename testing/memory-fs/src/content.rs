@@ -42,7 +42,8 @@ impl Content {
         let mut parts = Vec::new();
         for (number, within) in pieces(offset, end) {
             let chunk = self.chunks.get(number).map_or(&[][..], Vec::as_slice);
-            let (start, written) = (within.start.min(chunk.len()), within.end.min(chunk.len()));
+            let start = within.start.min(chunk.len());
+            let written = within.end.min(chunk.len());
             parts.push(IoSlice::new(&chunk[start..written]));
             parts.push(IoSlice::new(&ZEROES[..within.len() - (written - start)]));
         }

@@ -81,7 +81,8 @@ impl MemoryFs {
     /// same file.
     pub(crate) fn copy(&self, from: u64, copy: &CopyFileRangeIn) -> Result<u64, Errno> {
         const PIECE_BYTES: u32 = 1 << 20;
-        let (from, to) = (self.nodes.get(from)?, self.nodes.get(copy.nodeid_out)?);
+        let from = self.nodes.get(from)?;
+        let to = self.nodes.get(copy.nodeid_out)?;
         let mut copied = 0;
         while copied < copy.len {
             let length = u32::try_from(copy.len - copied).unwrap_or(u32::MAX).min(PIECE_BYTES);

@@ -51,7 +51,8 @@ impl MemoryFs {
     ) -> Result<Arc<Node>, Errno> {
         let parent = self.nodes.get(request.node)?;
         let mut directory = parent.lock();
-        let (mut mode, mut gid) = (mode, request.gid);
+        let mut mode = mode;
+        let mut gid = request.gid;
         if directory.mode & libc::S_ISGID != 0 {
             gid = directory.gid;
             mode |= if matches!(body, Body::Directory(..)) { libc::S_ISGID } else { 0 };
@@ -166,7 +167,8 @@ impl MemoryFs {
     /// Handles RENAME. The kernel has already checked the file types, and that no directory moves into
     /// itself.
     pub(crate) fn rename(&self, from: (u64, &OsStr), to: (u64, &OsStr), flags: u32) -> Outcome {
-        let (old, new) = (self.nodes.get(from.0)?, self.nodes.get(to.0)?);
+        let old = self.nodes.get(from.0)?;
+        let new = self.nodes.get(to.0)?;
         let moved = entries(&mut old.lock())?.get(from.1).ok_or(Errno::NOENT)?;
         let replaced = entries(&mut new.lock())?.get(to.1);
         if to.1.len() > NAME_BYTES_MAX {

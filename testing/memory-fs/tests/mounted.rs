@@ -52,7 +52,8 @@ impl Drop for Mounted {
 #[test]
 fn names() {
     let Some(fs) = Mounted::new("names", Features::default()) else { return };
-    let (a, b) = (fs.path("a"), fs.path("b"));
+    let a = fs.path("a");
+    let b = fs.path("b");
     fs::create_dir(&a).unwrap();
     fs::create_dir(&b).unwrap();
     assert_eq!(a.metadata().unwrap().nlink(), 2);

@@ -65,7 +65,8 @@ pub fn run(options: PowerCuts, mirror_load: &str) {
         let mut lines = load_now.next_lines(ACKNOWLEDGE_TIMEOUT);
         let time = Duration::from_millis(200 + random.below(1200));
         lines.extend(load_now.lines_during(time));
-        let (first, second) = (SERVERS[primary], SERVERS[1 - primary]);
+        let first = SERVERS[primary];
+        let second = SERVERS[1 - primary];
         match victim {
             Victim::Primary => {
                 pair.lab.fault(&["power-cut", first]);

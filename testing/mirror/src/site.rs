@@ -124,7 +124,8 @@ impl Site {
             cluster::corosync(lab, &NODES);
             NODES.iter().for_each(|(server, _)| site.start_manager(server));
         }
-        let (mon, third) = (site.mon(), if stack.has_witness() { "" } else { " w" });
+        let mon = site.mon();
+        let third = if stack.has_witness() { "" } else { " w" };
         let whole = format!(
             "{mon} > /tmp/mon; grep -q 'with quorum' /tmp/mon && grep -q 'Online: . drbd0 drbd1{third} ' /tmp/mon"
         );
@@ -262,7 +263,8 @@ impl Site {
     /// If the web site does not recover or an acknowledged upload is lost.
     #[track_caller]
     pub fn survives(&self, fault: &Fault) -> Duration {
-        let (active, other) = (self.active(), self.other());
+        let active = self.active();
+        let other = self.other();
         let before = self.acknowledged().len();
         (fault.inject)(self, active, other);
         // Let acknowledgements from before the fault arrive.

@@ -118,7 +118,8 @@ impl Volume {
 
 /// The lines that occur in only one of the two texts, if any.
 fn difference(own: &str, seen: &str) -> Option<Vec<String>> {
-    let (own, seen): (HashSet<&str>, HashSet<&str>) = (own.lines().collect(), seen.lines().collect());
+    let own: HashSet<&str> = own.lines().collect();
+    let seen: HashSet<&str> = seen.lines().collect();
     let lines: Vec<String> = own.symmetric_difference(&seen).map(|line| (*line).to_owned()).collect();
     (!lines.is_empty()).then_some(lines)
 }

@@ -176,7 +176,8 @@ mod tests {
 
     #[test]
     fn a_fault_counts_the_steps_as_they_are_taken() {
-        let (mistake, fault) = (Some((Mistake::Skip, 0)), Some((Fault::Crash, 3)));
+        let mistake = Some((Mistake::Skip, 0));
+        let fault = Some((Fault::Crash, 3));
         let episode = Episode { mistake, fault, ..Episode::as_printed("grow") };
         assert_eq!(episode.arrange(vec![1, 2, 3]), [(None, 2), (Some(Fault::Crash), 3)]);
         assert_eq!(episode.arrange(Vec::<u8>::new()), []);

@@ -190,7 +190,8 @@ fn replace_any_disk(planner: &mut Planner<'_>) -> Vec<Step> {
 /// Adds a replica and removes one, or the reverse if there are three. Another brick leaves than the one that came.
 fn change_replica_count(planner: &mut Planner<'_>) -> Vec<Step> {
     let state = planner.state;
-    let (mut leaving, mut coming) = (Vec::new(), Vec::new());
+    let mut leaving = Vec::new();
+    let mut coming = Vec::new();
     for set in state.bricks.chunks(state.set_size) {
         let brick = pick(set, planner.rng);
         let unused = state.servers.iter().find(|server| set.iter().all(|brick| brick.server != **server));
@@ -198,7 +199,8 @@ fn change_replica_count(planner: &mut Planner<'_>) -> Vec<Step> {
         leaving.push(brick);
     }
     let lower = state.set_size.min(2);
-    let (add, remove) = (Step::AddReplicas(lower + 1, coming), Step::RemoveReplicas(lower, leaving));
+    let add = Step::AddReplicas(lower + 1, coming);
+    let remove = Step::RemoveReplicas(lower, leaving);
     if state.set_size == lower {
         vec![add, Step::AwaitHeal, remove]
     } else {

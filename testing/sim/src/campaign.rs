@@ -100,7 +100,8 @@ impl Campaign {
         let build = program.as_chunks().0.iter().fold(0xcbf2_9ce4_8422_2325, |hash: u64, word| {
             (hash ^ u64::from_le_bytes(*word)).wrapping_mul(0x0000_0100_0000_01b3)
         });
-        let (engine, all) = (self.engine.name(), &self.all);
+        let engine = self.engine.name();
+        let all = &self.all;
         Ok(format!("{MAGIC}\n{engine}, seeds {} to {}, build {build:016x}", all.start, all.end))
     }
 
@@ -113,7 +114,9 @@ impl Campaign {
         };
         for line in rest.lines().filter(|line| !line.is_empty()) {
             let mut words = line.splitn(3, ' ');
-            let (kind, number, rest) = (words.next(), words.next(), words.next().unwrap_or_default());
+            let kind = words.next();
+            let number = words.next();
+            let rest = words.next().unwrap_or_default();
             let number: u64 = number.unwrap_or_default().parse().with_context(|| line.to_owned())?;
             match kind {
                 Some("next") => self.next = number,
@@ -147,7 +150,8 @@ impl Campaign {
     /// # Errors
     /// If the file that records the progress cannot be written.
     pub fn run(&mut self) -> anyhow::Result<bool> {
-        let (heading, engine) = (self.heading()?, self.engine);
+        let heading = self.heading()?;
+        let engine = self.engine;
         if self.next > self.all.start {
             println!("resuming at seed {}", self.next);
         }
@@ -155,7 +159,8 @@ impl Campaign {
             failed(engine, *seed, fault);
         }
         let begun = Instant::now();
-        let (first, end) = (self.next, self.all.end);
+        let first = self.next;
+        let end = self.all.end;
         let taken = AtomicU64::new(first);
         let (sender, receiver) = mpsc::channel();
         let work = |sender: mpsc::Sender<_>| {
@@ -175,7 +180,8 @@ impl Campaign {
             }
             drop(sender);
             let interval = if io::stderr().is_terminal() { PROGRESS.0 } else { PROGRESS.1 };
-            let (mut early, mut last_report) = (BTreeMap::new(), begun);
+            let mut early = BTreeMap::new();
+            let mut last_report = begun;
             // Chunks that finish out of order wait, because the file records only the first seed that is not
             // done. If the file cannot be written, the receiver is dropped and the threads exit after their
             // current chunk.
@@ -208,7 +214,8 @@ impl Campaign {
     fn print_progress(&self, first: u64, begun: Instant) {
         let pace = (self.next - first) as f64 / begun.elapsed().as_secs_f64();
         let left_s = (self.all.end - self.next) as f64 / pace.max(1e-3);
-        let (hours, minutes) = (left_s as u64 / 3600, left_s as u64 / 60 % 60);
+        let hours = left_s as u64 / 3600;
+        let minutes = left_s as u64 / 60 % 60;
         eprintln!(
             "seed {} of {} to {}, {} failed, {pace:.0}/s, {hours} h {minutes:02} min left",
             self.next,

@@ -131,7 +131,9 @@ pub fn churn(top: &Path, seed: u64, turns: Range<u64>, stable: Option<&Path>) ->
     while history.step() < turns.end * TURN_STEPS {
         let done = history.perform(&mut performer);
         let operation = done.with_context(|| format!("seed {seed}, step {}", history.step()))?;
-        if let Some(stable) = stable.filter(|_| operation == Operation::Sync) {
+        if let Some(stable) = stable
+            && operation == Operation::Sync
+        {
             // Replace the file atomically, so that a reader never sees a partial number.
             let new = stable.with_extension("new");
             fs::write(&new, history.step().to_string())?;

@@ -8,7 +8,8 @@ use super::{Files, captures, pattern, read, text};
 
 /// Pages that their book's SUMMARY.md omits, and pages that are named without a link.
 pub fn check_pages(pages: &Files) -> Vec<String> {
-    let (link, mention) = (pattern(r"\]\(([^)]+)\)"), pattern(r"[\s(](docs/[\w/-]+\.md)"));
+    let link = pattern(r"\]\(([^)]+)\)");
+    let mention = pattern(r"[\s(](docs/[\w/-]+\.md)");
     let mut problems = Vec::new();
     for (path, page) in pages {
         let summary = Book::of(path).summary();
@@ -32,7 +33,8 @@ pub fn check_html(book: &Path) -> anyhow::Result<Vec<String>> {
     for (path, html) in read(book, "html", "html")? {
         for target in captures(&link, &html) {
             let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
-            let (file_path, id) = (book.join(&path).with_file_name(file), format!(" id=\"{anchor}\""));
+            let file_path = book.join(&path).with_file_name(file);
+            let id = format!(" id=\"{anchor}\"");
             let exists = match (file, anchor) {
                 (_, "") => file_path.exists(),
                 ("", _) => html.contains(&id),
@@ -72,7 +74,8 @@ mod tests {
     #[test]
     fn missing_files_and_anchors_are_found() {
         let book = tempfile::tempdir().unwrap();
-        let (good, bad) = (["#x", "a.html#x", "https://example.org/"], ["#y", "a.html#y", "b.html"]);
+        let good = ["#x", "a.html#x", "https://example.org/"];
+        let bad = ["#y", "a.html#y", "b.html"];
         let links: String = good.iter().chain(&bad).map(|to| format!("<a id=\"x\" href=\"{to}\">")).collect();
         fs::create_dir(book.path().join("html")).unwrap();
         fs::write(book.path().join("html/a.html"), links).unwrap();

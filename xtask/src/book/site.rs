@@ -70,7 +70,8 @@ pub fn build(root: &Path, pages: &Files, output: &Path) -> anyhow::Result<String
     if output.exists() {
         fs::remove_dir_all(output)?;
     }
-    let (html, link) = (output.join("html"), pattern(LINK));
+    let html = output.join("html");
+    let link = pattern(LINK);
     let mut warnings = String::new();
     for book in Book::BOTH {
         let source = output.join("source").join(book.directory());
@@ -128,7 +129,8 @@ fn site_path(path: &str) -> String {
 
 /// The link in the site that corresponds to `target` on `page`.
 fn site_link(page: &str, target: &str) -> String {
-    let (from, to) = (site_path(page), site_path(&resolve(page, target)));
+    let from = site_path(page);
+    let to = site_path(&resolve(page, target));
     // mdbook takes the links of SUMMARY.md as paths below the book's own directory.
     let common =
         if to.starts_with(Book::of(page).directory()) { Book::of(page).directory().len() } else { 0 };

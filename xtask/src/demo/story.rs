@@ -225,7 +225,8 @@ impl<'a> Story<'a> {
     fn compare_disks(&mut self) -> anyhow::Result<()> {
         self.both("drbdadm down r0")?;
         let [first, second] = SERVERS.map(|server| {
-            let (bytes, disk) = (self.usable_bytes, server.partition);
+            let bytes = self.usable_bytes;
+            let disk = server.partition;
             format!(
                 "dd if={disk} bs=1M count={bytes} iflag=direct,count_bytes status=none | sha256sum | cut -c 1-64"
             )

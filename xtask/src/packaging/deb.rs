@@ -63,7 +63,8 @@ fn changelog(workspace: &Workspace, revision: &str) -> anyhow::Result<String> {
     let maintainer = package.metadata["deb"]["maintainer"].as_str().context("lockstep has no maintainer")?;
     let mut date = Command::new("date");
     date.args(["--rfc-email", "--reference"]).arg(workspace.root().join("CHANGELOG.md"));
-    let (version, (_, date)) = (&package.version, process::output(&mut date)?);
+    let version = &package.version;
+    let (_, date) = process::output(&mut date)?;
     Ok(format!(
         "lockstep ({version}-{revision}) unstable; urgency=medium\n\n  * See changelog.gz.\n\n -- {maintainer}  {date}"
     ))

@@ -228,7 +228,8 @@ pub fn check(members: &[Package], violations: &mut Vec<String>) {
 /// Keeps the products, and the platform below them, independent of crates/operations. The arguments are the
 /// directories of a crate and of its dependency.
 fn directory_violation(from: &Utf8Path, to: &Utf8Path) -> Option<&'static str> {
-    let (upper, lower) = (from.parent()?.file_name()?, to.parent()?.file_name()?);
+    let upper = from.parent()?.file_name()?;
+    let lower = to.parent()?.file_name()?;
     (lower == "operations" && (PRODUCTS.contains(&upper) || upper == "platform")).then_some(
         "products and the platform are independent of crates/operations; let `lockstep` join the two",
     )
@@ -237,7 +238,8 @@ fn directory_violation(from: &Utf8Path, to: &Utf8Path) -> Option<&'static str> {
 /// Returns the text of the architectural rule that forbids the crate `from` to depend on the crate `to`, if
 /// there is one.
 fn violation(from: &str, to: &str) -> Option<&'static str> {
-    let (upper, lower) = (layer(from)?, layer(to)?);
+    let upper = layer(from)?;
+    let lower = layer(to)?;
     if upper == Layer::Test {
         return (lower == Layer::Binary).then_some("tests run the binary instead of linking it");
     }

@@ -67,7 +67,9 @@ fn tokens(source: &str) -> Vec<Token<'_>> {
     let mut tokens = Vec::new();
     for (index, line) in source.lines().enumerate() {
         let mut rest = line.trim_start();
-        while let Some(first) = rest.chars().next().filter(|_| !rest.starts_with("//")) {
+        while let Some(first) = rest.chars().next()
+            && !rest.starts_with("//")
+        {
             let length = match first {
                 '"' => rest[1..].find('"').map_or(1, |end| end + 2),
                 _ if is_word(first) => rest.find(|c| !is_word(c)).unwrap_or(rest.len()),
@@ -95,7 +97,8 @@ fn exports<'a>(root: &[Token<'a>]) -> BTreeMap<&'a str, &'a str> {
 fn root_names<'a>(tokens: &[Token<'a>], depth: usize) -> Vec<Token<'a>> {
     let text = |at: usize| tokens.get(at).map_or("", |(_, text)| text);
     // For each open brace, whether it belongs to an inline module.
-    let (mut braces, mut names) = (Vec::new(), Vec::new());
+    let mut braces = Vec::new();
+    let mut names = Vec::new();
     for at in 0..tokens.len() {
         let steps = match text(at) {
             "{" => {
@@ -123,7 +126,9 @@ fn root_names<'a>(tokens: &[Token<'a>], depth: usize) -> Vec<Token<'a>> {
 
 /// The first segment of a path, or of each path in a group.
 fn first_segments<'a>(tokens: &[Token<'a>]) -> Vec<Token<'a>> {
-    let (mut depth, mut starts_path, mut segments) = (0, true, Vec::new());
+    let mut depth = 0;
+    let mut starts_path = true;
+    let mut segments = Vec::new();
     for token in tokens {
         match token.1 {
             "{" => depth += 1,

@@ -42,7 +42,8 @@ fn part_a_with_tls_survives_a_second_run_and_a_power_cut() {
     }
     let site = pair("ansible-a");
     let _cloud = site.lab().cloud();
-    let (first, second) = (site.server("drbd0"), site.server("drbd1"));
+    let first = site.server("drbd0");
+    let second = site.server("drbd1");
     let playbook = playbook(&site, "mirror");
     playbook.use_tls(PAIR);
     playbook.run();
@@ -72,7 +73,8 @@ fn part_b_grows_gets_tls_and_survives_a_second_run() {
         }
     }
     site.isolate();
-    let (server, head) = (site.server("gluster-00"), site.server("webHead0"));
+    let server = site.server("gluster-00");
+    let head = site.server("webHead0");
     let served =
         "curl --fail --noproxy '*' --header 'Host: www.example.com' http://192.168.50.7/ | grep welcome";
     let playbook = playbook(&site, "volume");
@@ -103,7 +105,8 @@ fn existing_data_and_wrong_variables_stop_all_hosts() {
         return;
     }
     let site = pair("ansible-refusals");
-    let (first, second) = (site.server("drbd0"), site.server("drbd1"));
+    let first = site.server("drbd0");
+    let second = site.server("drbd1");
     let playbook = playbook(&site, "mirror");
     playbook.refuses(
         &["--limit=drbd0", "--extra-vars=lockstep_miror_port=1 lockstep_fence_agent="],
@@ -133,7 +136,8 @@ fn ext4_from_the_rpm_keeps_its_data_when_the_first_host_is_replaced() {
         return;
     }
     let site = pair("ansible-ext4");
-    let (first, second) = (site.server("drbd0"), site.server("drbd1"));
+    let first = site.server("drbd0");
+    let second = site.server("drbd1");
     site.all(AS_RED_HAT);
     let playbook = Playbook::new(&site, "mirror");
     playbook.set("all", "lockstep_package", site.package("rpm").to_str().unwrap());

@@ -20,7 +20,8 @@ fn a_shared_file_system_survives_upgrade_and_reboots() {
         return;
     }
     let site = Site::boot("deb-cluster", &["alpha", "bravo"], &["xvdb", "xvdc"]);
-    let (alpha, bravo) = (site.server("alpha"), site.server("bravo"));
+    let alpha = site.server("alpha");
+    let bravo = site.server("bravo");
     set_up(&site);
     alpha.start_writers("shared");
     bravo.start_writers("shared");
@@ -76,7 +77,8 @@ fn set_up(site: &Site) {
         systemctl enable --now corosync"
     ));
     site.create_mirrors();
-    let (alpha, bravo) = (site.server("alpha"), site.server("bravo"));
+    let alpha = site.server("alpha");
+    let bravo = site.server("bravo");
     alpha.wait("crm configure load update /etc/crm.conf");
     alpha.run(&format!(
         "systemctl enable --now drbd; mkfs.gfs2 -O -K -J 8 -p lock_dlm -t shared:data -j 2 /dev/drbd0

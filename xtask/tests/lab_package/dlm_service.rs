@@ -10,7 +10,8 @@ fn a_node_with_gfs2_in_fstab_reboots_without_being_fenced() {
         return;
     }
     let site = Site::boot("dlm-service", &["alpha", "bravo"], &["xvdb"]);
-    let (alpha, bravo) = (site.server("alpha"), site.server("bravo"));
+    let alpha = site.server("alpha");
+    let bravo = site.server("bravo");
     site.all(&format!(
         "{INSTALL}; cp -r {EXAMPLES}/gfs2/etc/{{hosts,corosync}} /etc; mkdir -p /srv/shared /etc/dlm
         rm -f /etc/corosync/authkey; (umask 077; seq 100 > /etc/corosync/authkey)

@@ -14,7 +14,8 @@ fn pair(test: &str) -> Site {
 
 /// Writes on one server, cuts its power, and reads on the other. Returns the memory map of the survivor's daemon.
 fn run_mirror(site: &Site, program: &str) -> String {
-    let (alpha, bravo) = (site.server("alpha"), site.server("bravo"));
+    let alpha = site.server("alpha");
+    let bravo = site.server("bravo");
     let drbdadm = format!("{program} drbdadm");
     site.all(&format!("{drbdadm} create-md r0; {drbdadm} up r0; {drbdadm} wait-connect r0"));
     alpha.run(&format!("{drbdadm} new-current-uuid --clear-bitmap r0"));

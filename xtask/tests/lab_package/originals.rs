@@ -39,7 +39,8 @@ fn the_package_leaves_the_originals_alone_and_goes_without_a_trace() {
     );
     let originals = "pidof glusterd glusterfsd; which drbdadm gluster mkfs.gfs2 crm_mon mount.glusterfs
         systemctl cat drbd glusterd corosync";
-    let (files_before, originals_before) = (files(&alpha), alpha.run(originals));
+    let files_before = files(&alpha);
+    let originals_before = alpha.run(originals);
 
     alpha.expect(INSTALL, 0, &["lockstep links enable"]);
     assert_eq!(alpha.run(originals), originals_before);

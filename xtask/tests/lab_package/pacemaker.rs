@@ -46,7 +46,8 @@ impl Cluster {
     fn up(test: &str, drbd_options: &str, mkfs_options: &str, resources: &str) -> Self {
         let site = Site::boot(test, &["alpha", "bravo"], &["xvdb"]);
         let cluster = Self { _cloud: site.lab().cloud(), site };
-        let (site, alpha) = (&cluster.site, cluster.site.server("alpha"));
+        let site = &cluster.site;
+        let alpha = cluster.site.server("alpha");
         site.all(&format!(
             "{INSTALL}; cp -r {EXAMPLES}/gfs2/etc/{{hosts,corosync}} /etc; mkdir /srv/shared
             rm -f /var/lib/pacemaker/cib/* /etc/corosync/authkey; (umask 077; seq 100 > /etc/corosync/authkey)
@@ -126,7 +127,8 @@ fn linbits_agent_and_handlers_fail_a_file_system_over() {
     }
     let resources = format!("{FAILOVER}\nconstraint location fs prefers alpha=50");
     let cluster = Cluster::up("pcmk-failover", SINGLE_PRIMARY, "-p lock_nolock", &resources);
-    let (alpha, bravo) = (cluster.site.server("alpha"), cluster.site.server("bravo"));
+    let alpha = cluster.site.server("alpha");
+    let bravo = cluster.site.server("bravo");
     alpha.wait(IS_MOUNTED);
     alpha.run("pcs constraint location remove location-fs-alpha-50");
     alpha.start_writers("shared");
@@ -162,7 +164,8 @@ fn gfs2_on_two_primaries_survives_restarts_and_a_power_cut() {
         return;
     }
     let cluster = Cluster::up("pcmk-shared", DUAL_PRIMARY, "-j 2 -t shared:data", ACTIVE_ACTIVE);
-    let (alpha, bravo) = (cluster.site.server("alpha"), cluster.site.server("bravo"));
+    let alpha = cluster.site.server("alpha");
+    let bravo = cluster.site.server("bravo");
     for server in [&alpha, &bravo] {
         server.wait(IS_MOUNTED);
         server.start_writers("shared");
@@ -211,7 +214,8 @@ fn our_dlm_stonith_has_pacemaker_fence_a_node_once() {
     }
     let resources = "resource create dlm ocf:pacemaker:controld args='-s 0 -j 0' clone";
     let cluster = Cluster::up("pcmk-stonith", SINGLE_PRIMARY, "-p lock_nolock", resources);
-    let (alpha, bravo) = (cluster.site.server("alpha"), cluster.site.server("bravo"));
+    let alpha = cluster.site.server("alpha");
+    let bravo = cluster.site.server("bravo");
     // Without the dlm package's agent, the lock manager runs its own.
     cluster.site.all("rm /usr/sbin/dlm_stonith");
     for server in [&alpha, &bravo] {

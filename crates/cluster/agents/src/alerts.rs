@@ -50,7 +50,8 @@ impl Dispatcher {
             let mut environment = prefixed("CRM_alert_", &variables);
             environment.extend(prefixed("CRM_notify_", &variables));
             environment.extend(alert.environment.clone());
-            let (path, timeout) = (alert.path.clone(), alert.timeout);
+            let path = alert.path.clone();
+            let timeout = alert.timeout;
             let delivery = Delivery { path, command: as_cluster_user, environment, timeout };
             self.queues.submit((alert.id.clone(), alert.recipient.clone()), delivery);
         }
@@ -81,7 +82,9 @@ fn prefixed(prefix: &str, variables: &[(&str, String)]) -> Vec<(String, String)>
 
 fn as_cluster_user(path: &str) -> Command {
     let mut command = Command::new(Path::new("/").join(path));
-    if let Some(group) = cluster_group().filter(|_| rustix::process::geteuid().is_root()) {
+    if let Some(group) = cluster_group()
+        && rustix::process::geteuid().is_root()
+    {
         let agent = command.get_program().to_owned();
         command = Command::new(SETPRIV);
         command.args(["--reuid", USER, "--regid", &group, "--init-groups"]).arg(agent);

@@ -53,7 +53,8 @@ pub fn execute(
     options: &Attributes,
     timeout: Duration,
 ) -> Result<String, FenceError> {
-    let (agent, ended) = (name(program), spawn(program, node, options, timeout)?);
+    let agent = name(program);
+    let ended = spawn(program, node, options, timeout)?;
     match ended.status {
         Some(status) if status.success() => Ok(ended.output.stdout),
         Some(status) => Err(FenceError::Failed {

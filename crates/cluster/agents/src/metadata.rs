@@ -209,7 +209,8 @@ fn query(command: &mut Command, input: &str) -> Result<Metadata, String> {
 
 /// Metadata for an agent without parameters, with the timeout and the interval that Pacemaker suggests.
 fn generic(agent: &Agent, description: &str, timeout_s: u32, interval_s: u32) -> Result<Metadata, String> {
-    let (name, description) = (escape(&agent.name, Style::Attribute), escape(description, Style::Text));
+    let name = escape(&agent.name, Style::Attribute);
+    let description = escape(description, Style::Text);
     Metadata::parse(format!(
         r#"<?xml version="1.0"?>
 <resource-agent name="{name}" version="0.1">

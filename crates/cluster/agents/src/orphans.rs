@@ -44,7 +44,8 @@ impl Record {
     fn await_exit(&self) -> Option<()> {
         let mut fields = self.0.file_name()?.to_str()?.split('-');
         let pid = Pid::from_raw(fields.next()?.parse().ok()?)?;
-        let (started, deadline_ns): (u64, u64) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        let started: u64 = fields.next()?.parse().ok()?;
+        let deadline_ns: u64 = fields.next()?.parse().ok()?;
         while start_ticks(pid) == Some(started) {
             if boottime_ns() >= deadline_ns {
                 let _ = kill_process_group(pid, Signal::KILL);

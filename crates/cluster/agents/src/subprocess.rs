@@ -64,7 +64,9 @@ fn run(
     timeout: Duration,
     record: impl FnOnce(&Child) -> Option<Record>,
 ) -> io::Result<ProcessResult> {
-    let (stdin, stdout, stderr) = (memory_file()?, memory_file()?, memory_file()?);
+    let stdin = memory_file()?;
+    let stdout = memory_file()?;
+    let stderr = memory_file()?;
     stdin.write_all_at(input.as_bytes(), 0)?;
     command.stdin(stdin).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
     capabilities::without_memory_protection(command);

@@ -80,7 +80,8 @@ fn section<'a>(cib: &'a mut Element, name: &str) -> &'a mut Element {
 }
 
 fn replace_move(constraints: &mut Vec<Element>, id: &str, place: Option<&Move>) {
-    let (prefer, ban) = (format!("cli-prefer-{id}"), format!("cli-ban-{id}-on-"));
+    let prefer = format!("cli-prefer-{id}");
+    let ban = format!("cli-ban-{id}-on-");
     // A constraint that was made for a clone's primitive has the primitive in its id, and the clone in `rsc`.
     let is_cleared =
         |own: &Element| place.is_none() && own.id().starts_with("cli-") && own.get("rsc") == Some(id);

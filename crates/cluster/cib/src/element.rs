@@ -99,7 +99,8 @@ impl Element {
     }
 
     fn from_node(node: roxmltree::Node<'_, '_>) -> Self {
-        let (mut children, mut comments) = (Vec::new(), Vec::new());
+        let mut children = Vec::new();
+        let mut comments = Vec::new();
         for child in node.children() {
             if child.is_element() {
                 children.push(Self::from_node(child));

@@ -61,7 +61,9 @@ fn clock_s(text: &str) -> Option<i32> {
         false => text.as_bytes().chunks(2).take(4).map(str::from_utf8).collect::<Result<_, _>>().ok()?,
     };
     let part = |at: usize| parts.get(at).map_or(Some(0), |part| number::<u8>(part)).map(i32::from);
-    let (hours, minutes, seconds) = (part(0)?, part(1)?, part(2)?);
+    let hours = part(0)?;
+    let minutes = part(1)?;
+    let seconds = part(2)?;
     let total_s = hours * 3600 + minutes * 60 + seconds;
     ((1..=3).contains(&parts.len()) && minutes < 60 && seconds < 60 && total_s <= 24 * 3600)
         .then_some(total_s)

@@ -268,7 +268,8 @@ impl Ids<'_> {
             }
             element.set("id", new);
         }
-        let (is_node, own) = (element.name == "node", element.get("id").unwrap_or(proposal).to_owned());
+        let is_node = element.name == "node";
+        let own = element.get("id").unwrap_or(proposal).to_owned();
         for child in &mut element.children {
             let proposal = match child.name.as_str() {
                 "instance_attributes" if is_node => format!("nodes-{own}"),
@@ -288,7 +289,8 @@ impl Ids<'_> {
         // Counting from the number of ids avoids a quadratic search among many equal proposals.
         let mut number = self.taken.len();
         while !self.taken.insert(id.clone()) {
-            (id, number) = (format!("{base}-{number}"), number + 1);
+            id = format!("{base}-{number}");
+            number += 1;
         }
         id
     }

@@ -81,10 +81,12 @@ fn unit_ms(unit: &str) -> Option<f64> {
 /// Pacemaker accepts hours and seconds without the `T`, and counts a month as 30 days.
 fn period_ms(mut rest: &str) -> Option<f64> {
     const DAY_MS: f64 = 86_400e3;
-    let (mut ms, mut is_time) = (0.0, false);
+    let mut ms = 0.0;
+    let mut is_time = false;
     loop {
         if let Some(time) = rest.strip_prefix('t') {
-            (rest, is_time) = (time, true);
+            rest = time;
+            is_time = true;
         }
         let (number, after) = leading_number(rest)?;
         let (unit, after) = after.split_at_checked(1)?;

@@ -85,7 +85,8 @@ impl DlmSettings {
     /// # Errors
     /// If the file is unreadable, or a setting is unknown, invalid or unsupported.
     pub fn read(files: &dyn Files, path: &Path, overrides: &[(&str, &str)]) -> Result<Self, DlmConfError> {
-        let (mut settings, mut sources) = (Self::default(), Sources::new());
+        let mut settings = Self::default();
+        let mut sources = Sources::new();
         match sources.read(files, path) {
             Ok(file) => settings.parse(sources.text(file), path, overrides).map_err(DlmConfError::Setting)?,
             Err(ReadError::System { source, .. }) if source.kind() == ErrorKind::NotFound => {}

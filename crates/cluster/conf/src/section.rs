@@ -136,11 +136,15 @@ pub fn parse(sources: &Sources, file: FileId) -> Result<Section, Diagnostic> {
                 return Err(Diagnostic::error("sections are nested too deeply", span, "a `}` is missing"));
             }
             open.push(Section { name: name.trim().to_owned(), span, ..Section::default() });
-        } else if let Some(rest) = code.strip_prefix('}').filter(|_| open.len() > 1) {
+        } else if let Some(rest) = code.strip_prefix('}')
+            && open.len() > 1
+        {
             is_alone(rest)?;
             let section = open.pop().expect("more than one");
             open.last_mut().expect("the file itself stays open").sections.push(section);
-        } else if let Some((key, value)) = text.split_once(':').filter(|_| !code.ends_with('{')) {
+        } else if let Some((key, value)) = text.split_once(':')
+            && !code.ends_with('{')
+        {
             let value = value.trim();
             let span = Span { start: span.end - value.len(), ..span };
             let setting = Setting { key: key.trim().to_owned(), value: value.to_owned(), span };

@@ -160,7 +160,8 @@ impl Settings {
         };
         // Do not quote the file: a password may stand next to the setting.
         settings.warnings.extend(settings.unsupported.iter().map(|Finding { unsupported, span }| {
-            let (path, (line, _)) = (sources.path(span.file).display(), sources.line_column(*span));
+            let path = sources.path(span.file).display();
+            let (line, _) = sources.line_column(*span);
             Diagnostic::error_without_place(format!("{path}:{line}: {unsupported}")).into_warning()
         }));
         Ok(settings)
@@ -169,8 +170,9 @@ impl Settings {
     fn of_corosync(file: &Section, mut nodes: Vec<Node>, has_nodelist: bool) -> Result<Self, Diagnostic> {
         nodes.sort_by_key(|node| node.id);
         check(&nodes)?;
-        let (totem, quorum, resources) =
-            (file.merged("totem"), file.merged("quorum"), file.merged("resources"));
+        let totem = file.merged("totem");
+        let quorum = file.merged("quorum");
+        let resources = file.merged("resources");
         let Review { unknown: warnings, mut unsupported } = review(file);
 
         let ms =
@@ -197,7 +199,9 @@ impl Settings {
             let setting = format!("totem.interface.mcastport: {}", other.filter(|other| *other != port)?);
             Some(degraded(setting, format!("all links use port {port}"), span))
         }));
-        if let Some((_, span)) = ports.get(1).filter(|_| nodes.iter().all(|node| node.addresses.len() == 1)) {
+        if let Some((_, span)) = ports.get(1)
+            && nodes.iter().all(|node| node.addresses.len() == 1)
+        {
             let reason = "each node has one address; give it a ring1_addr or an <altname>".to_owned();
             unsupported.push(degraded("a second totem.interface".to_owned(), reason, *span));
         }
@@ -244,7 +248,8 @@ impl Settings {
         settings.key_file = cman.key_file.unwrap_or(settings.key_file);
         settings.unsupported.extend(cman.unsupported);
         // Taking these from cluster.conf would keep this node from joining one that takes them from corosync.conf.
-        let (votes, port) = (settings.config().rule.expected_votes(), u32::from(settings.port));
+        let votes = settings.config().rule.expected_votes();
+        let port = u32::from(settings.port);
         let differing = [
             (
                 cman.expected_votes.filter(|(configured, _)| *configured > votes),

@@ -143,7 +143,9 @@ impl Controller {
         held: BTreeSet<(String, Level)>,
     ) {
         if (self.has_quorum, &self.excluded, &self.held) != (has_quorum, &excluded, &held) {
-            (self.has_quorum, self.excluded, self.held) = (has_quorum, excluded, held);
+            self.has_quorum = has_quorum;
+            self.excluded = excluded;
+            self.held = held;
             self.abort();
         }
     }
@@ -210,7 +212,8 @@ impl Controller {
     }
 
     fn reschedule(&mut self) {
-        (self.is_outdated, self.follow_ups) = (true, 0);
+        self.is_outdated = true;
+        self.follow_ups = 0;
         if let Some(mut transition) = self.current.take() {
             transition.abort();
             self.aborted.push(transition);
@@ -246,7 +249,8 @@ impl Controller {
         self.advance(now, &mut outputs);
         let is_finished = self.has_acted && !self.is_in_transition();
         if is_finished && self.follow_ups < FOLLOW_UPS_MAX {
-            (self.is_outdated, self.follow_ups) = (true, self.follow_ups + 1);
+            self.is_outdated = true;
+            self.follow_ups += 1;
             self.advance(now, &mut outputs);
         }
         self.check_invariants();
@@ -358,7 +362,9 @@ impl Controller {
         self.transitions += 1;
         self.current = Some(Progress::new(self.transitions, actions));
         self.frozen = self.busy_components();
-        (self.is_outdated, self.has_acted, self.has_stopped) = (false, false, false);
+        self.is_outdated = false;
+        self.has_acted = false;
+        self.has_stopped = false;
     }
 
     /// Absent nodes appear as cleanly down. What may still run on them is in `held`.

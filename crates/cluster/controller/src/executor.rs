@@ -239,10 +239,12 @@ impl Executor {
         }
         let (_, mut attributes) = self.unfencings.remove(0);
         attributes.insert("#node-unfenced".to_owned(), now.unix_s.to_string());
-        for (name, value) in attributes.into_iter().filter(|_| has_succeeded) {
-            let update = AttributeUpdate { name, value: Some(value), delay_ms: None, is_private: false };
-            // Without the attribute, the scheduler asks for the unfencing again.
-            let _ = self.set_attribute(update, now);
+        if has_succeeded {
+            for (name, value) in attributes {
+                let update = AttributeUpdate { name, value: Some(value), delay_ms: None, is_private: false };
+                // Without the attribute, the scheduler asks for the unfencing again.
+                let _ = self.set_attribute(update, now);
+            }
         }
         self.is_changed = true;
     }

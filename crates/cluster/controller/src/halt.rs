@@ -122,8 +122,10 @@ impl Halt {
                 ..Node::default()
             });
         }
-        for node in configuration.nodes.iter_mut().filter(|_| self.extent == Extent::Stop) {
-            node.attributes.insert("standby".to_owned(), "true".to_owned());
+        if self.extent == Extent::Stop {
+            for node in configuration.nodes.iter_mut() {
+                node.attributes.insert("standby".to_owned(), "true".to_owned());
+            }
         }
         for primitive in configuration.resources.iter_mut().flat_map(|resource| resource.primitives_mut()) {
             primitive.options.requires = Some(Requires::Quorum);

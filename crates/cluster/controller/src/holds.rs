@@ -192,17 +192,20 @@ impl Holds {
     /// As Pacemaker does, this assumes that a lost node may run anything: a start may have been under way there.
     pub fn new(situation: &Situation<'_>, accounted: &Accounted) -> Self {
         let configuration = situation.configuration;
-        let (mut holds, mut waiting) = (Self::default(), BTreeSet::new());
+        let mut holds = Self::default();
+        let mut waiting = BTreeSet::new();
         let mut may_run_anything = situation.has_evicted_member;
-        for (node, state) in situation.absences.iter().filter(|_| configuration.options.is_fencing_enabled) {
-            let is_unknown = *state == AbsenceState::Lost
-                || state.is_unseen() && configuration.options.fences_unseen_nodes;
-            let abandoned = situation.abandoned(node, state);
-            holds.unclean.extend((is_unknown || !abandoned.is_empty()).then(|| node.clone()));
-            may_run_anything |= is_unknown;
-            waiting.extend(abandoned);
-            if is_unknown && *state == AbsenceState::UnseenInMaintenance {
-                waiting.extend(Takeover::new(configuration).needing_write_lease());
+        if configuration.options.is_fencing_enabled {
+            for (node, state) in situation.absences.iter() {
+                let is_unknown = *state == AbsenceState::Lost
+                    || state.is_unseen() && configuration.options.fences_unseen_nodes;
+                let abandoned = situation.abandoned(node, state);
+                holds.unclean.extend((is_unknown || !abandoned.is_empty()).then(|| node.clone()));
+                may_run_anything |= is_unknown;
+                waiting.extend(abandoned);
+                if is_unknown && *state == AbsenceState::UnseenInMaintenance {
+                    waiting.extend(Takeover::new(configuration).needing_write_lease());
+                }
             }
         }
         if may_run_anything {

@@ -109,8 +109,8 @@ mod tests {
     /// The state of `db` on `a`, which shuts down unless it is `back`, or that of an absent `a`.
     fn is_locked_after(steps: &str) -> bool {
         let mut configuration = Configuration::default();
-        (configuration.options.locks_at_shutdown, configuration.options.shutdown_lock_limit) =
-            (true, Duration::from_secs(3));
+        configuration.options.locks_at_shutdown = true;
+        configuration.options.shutdown_lock_limit = Duration::from_secs(3);
         configuration.nodes.push(Node { name: "a".to_owned(), ..Node::default() });
         configuration
             .resources

@@ -156,7 +156,8 @@ impl DiskLease {
 
     /// Whether the view has quorum with the witness disk's votes but not without them.
     fn needs_disk_vote(&self, view: &View) -> bool {
-        let (own, quorum) = (self.config.rule.votes_of_all(&view.members), self.config.rule.quorum());
+        let own = self.config.rule.votes_of_all(&view.members);
+        let quorum = self.config.rule.quorum();
         own < quorum && own + self.config.rule.witness_votes >= quorum
     }
 

@@ -515,7 +515,8 @@ impl Membership {
         entries.entry_mut(self.me).is_reachable = true;
         for peer in self.peers.values().filter(|peer| !peer.is_kept_out) {
             let entry = entries.entry_mut(peer.heartbeat.from);
-            (entry.is_reachable, entry.granted_ns) = (true, peer.granted_ns);
+            entry.is_reachable = true;
+            entry.granted_ns = peer.granted_ns;
         }
         for &member in &self.proposed {
             entries.entry_mut(member).is_proposed = true;

@@ -11,7 +11,8 @@ pub(crate) fn partition_of(
     rule: &QuorumRule,
     linked: impl Fn(Member, Member) -> bool,
 ) -> Vec<Member> {
-    let (count, tie_breaker) = (all.len(), rule.tie_breaking_node());
+    let count = all.len();
+    let tie_breaker = rule.tie_breaking_node();
     let links: Vec<bool> =
         all.iter().flat_map(|&a| all.iter().map(move |&b| (a, b))).map(|(a, b)| linked(a, b)).collect();
     // Indexes into `all`.

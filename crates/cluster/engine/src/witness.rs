@@ -61,7 +61,9 @@ impl Witness {
 
     /// Processes a node's heartbeat and returns the reply to that node, if any.
     pub fn handle_heartbeat(&mut self, now: Instant, heartbeat: Heartbeat) -> Option<Heartbeat> {
-        let (from, sent_ns, view) = (heartbeat.from, heartbeat.sent_ns, heartbeat.view);
+        let from = heartbeat.from;
+        let sent_ns = heartbeat.sent_ns;
+        let view = heartbeat.view;
         let terms = Arc::clone(heartbeat.terms.as_ref().unwrap_or(&self.terms));
         if !self.config.rule.lists(from.node) || self.is_stale(&heartbeat) {
             return None;
@@ -91,7 +93,8 @@ impl Witness {
         }
         let granted_ns = gives.then_some(sent_ns);
         let entry = PeerEntry { member: from, is_reachable: true, granted_ns, ..PeerEntry::default() };
-        let (view, write_history) = (*supported, self.write_history);
+        let view = *supported;
+        let write_history = self.write_history;
         Some(Heartbeat { sent_ns: now.0, view, write_history, entries: vec![entry], ..self.introduction() })
     }
 

@@ -21,7 +21,8 @@ pub fn components(configuration: &Configuration) -> HashMap<String, usize> {
     for (one, other) in
         orders.chain(colocations).filter_map(|(one, other)| position(one).zip(position(other)))
     {
-        let (one, other) = (root(&mut parents, one), root(&mut parents, other));
+        let one = root(&mut parents, one);
+        let other = root(&mut parents, other);
         parents[one.max(other)] = one.min(other);
     }
     positions.iter().map(|(id, at)| ((*id).to_owned(), root(&mut parents, *at))).collect()

@@ -10,7 +10,8 @@ pub fn names(text: &str) -> BTreeSet<String> {
 /// `a:1;b:2,3`. A comma separates the ports of one node, and a backslash protects the next character.
 pub fn parse(text: &str) -> Option<BTreeMap<String, String>> {
     let mut map: BTreeMap<String, String> = BTreeMap::new();
-    let (mut node, mut word) = (None, String::new());
+    let mut node = None;
+    let mut word = String::new();
     let mut characters = text.chars().chain([';']);
     while let Some(c) = characters.next() {
         match c {

@@ -97,7 +97,8 @@ impl<'a> Takeover<'a> {
             }
         }
         for colocation in configuration.colocations.iter().filter(|own| own.score == Score::INFINITY) {
-            let (dependent, primary) = (&colocation.dependent, &colocation.primary);
+            let dependent = &colocation.dependent;
+            let primary = &colocation.primary;
             let Some((upper, lower)) = find(&dependent.resource).zip(find(&primary.resource)) else {
                 continue;
             };
@@ -203,7 +204,8 @@ impl<'a> Takeover<'a> {
 
     /// Whether a primitive cannot run without such another one.
     fn stands_on(&self, index: usize, is_wanted: impl Fn(usize) -> bool) -> bool {
-        let (mut seen, mut pending) = (BTreeSet::from([index]), vec![index]);
+        let mut seen = BTreeSet::from([index]);
+        let mut pending = vec![index];
         while let Some(upper) = pending.pop() {
             for &lower in &self.needed[upper] {
                 if is_wanted(lower) {
@@ -229,7 +231,8 @@ fn parameter<'p>(primitive: &'p Primitive, name: &str) -> Option<&'p str> {
 fn classify(primitive: &Primitive, is_cloned: bool) -> Writes<'_> {
     let may_be_unlocked: bool = parameter(primitive, "options").is_none_or(|own| own.contains("lock_nolock"));
     let parameter = |name: &str| parameter(primitive, name).unwrap_or_default();
-    let (agent, is_ocf): (&str, bool) = (&primitive.agent.name, primitive.agent.class == "ocf");
+    let agent: &str = &primitive.agent.name;
+    let is_ocf: bool = primitive.agent.class == "ocf";
     if is_ocf && agent == "drbd" && primitive.agent.provider.as_deref() == Some("lockstep") {
         return Writes::Drbd;
     }

@@ -73,12 +73,13 @@ mod tests {
 
     #[test]
     fn a_flood_displaces_only_the_pending_connections_of_its_own_address() {
-        let (listener, admission) =
-            (System::default().listen(([127, 0, 0, 1], 0).into()).unwrap(), Arc::new(Admission::default()));
+        let listener = System::default().listen(([127, 0, 0, 1], 0).into()).unwrap();
+        let admission = Arc::new(Admission::default());
         let call = |host: u8| {
             let caller = TcpStream::connect(listener.address()).unwrap();
             admission.spawn(listener.accept().unwrap().0, [127, 0, 0, host].into(), |socket, ticket| {
-                let (mut stream, mut ticket) = (SocketIo(socket), Some(ticket));
+                let mut stream = SocketIo(socket);
+                let mut ticket = Some(ticket);
                 while stream.read_exact(&mut [0]).is_ok() {
                     drop(ticket.take());
                     let _ = stream.write_all(&[1]);
@@ -89,7 +90,8 @@ mod tests {
         let answers = |mut caller: &TcpStream| {
             caller.write_all(&[0]).and_then(|()| caller.read_exact(&mut [0])).is_ok()
         };
-        let (other, admitted) = (call(2), call(1));
+        let other = call(2);
+        let admitted = call(1);
         assert!(answers(&admitted));
         let flood: Vec<_> = (0..2 * PENDING_MAX).map(|_| call(1)).collect();
         assert_eq!(admission.pending().len(), PENDING_MAX);

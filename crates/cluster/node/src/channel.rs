@@ -104,7 +104,8 @@ impl Channels {
     /// # Errors
     /// If no descriptor is left.
     pub fn local(&self) -> io::Result<[Channel; 2]> {
-        let (codec, [client, server]) = (Arc::new(self.codec.without_key()), self.network.pair()?);
+        let codec = Arc::new(self.codec.without_key());
+        let [client, server] = self.network.pair()?;
         Ok([(client, Side::Client), (server, Side::Server)].map(|(socket, side)| {
             let (to, from) = frames::split(Connection::in_clear(socket), &codec, &[], side, None);
             Channel { to, from, mode: Mode::Off }
@@ -127,7 +128,8 @@ impl Channels {
     }
 
     fn handshake(&self, socket: Arc<dyn Socket>, side: Side, ticket: Option<Ticket>) -> io::Result<Channel> {
-        let (mode, peer) = (self.tls.mode(), socket.peer_address()?.ip().to_canonical());
+        let mode = self.tls.mode();
+        let peer = socket.peer_address()?.ip().to_canonical();
         let [mut own, mut other]: [[u8; GREETING_BYTES]; 2] = Default::default();
         getrandom::fill(&mut own).expect("the kernel has random numbers");
         if mode != Mode::Off {

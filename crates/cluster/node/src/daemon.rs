@@ -95,7 +95,8 @@ const THREADS: [(&str, Work); 10] = [
     ("alerts", |it| it.resources.alert_of_nodes(&it.shutdown)),
     ("lockspaces", |it| it.resources.report_lockspaces(&it.shutdown)),
     ("coordinator", |it| {
-        let (node, fencer) = (Arc::clone(&it.node), Arc::clone(&it.fencer));
+        let node = Arc::clone(&it.node);
+        let fencer = Arc::clone(&it.fencer);
         Coordinator::new(node, fencer, Arc::clone(&it.channels), Arc::clone(&it.resources)).run(&it.shutdown)
     }),
 ];
@@ -120,7 +121,8 @@ impl Daemon {
     pub fn open(host: Arc<dyn Host>, mode: Mode, record: Option<Record>) -> Result<Arc<Self>, OpenError> {
         let root = Path::new("/");
         let files = Configured::read(&*host, root)?;
-        let (codec, settings) = (Arc::new(files.codec()), files.settings);
+        let codec = Arc::new(files.codec());
+        let settings = files.settings;
         let protocol = match mode {
             Mode::Builtin => Protocol::Coordinated,
             Mode::Corosync => Protocol::CoordinatedOnCorosync,
@@ -133,8 +135,9 @@ impl Daemon {
             )?),
         };
         // A running node does not need the disk, and must not end for want of it.
-        if let Some(device) =
-            witness_disk::device(&settings).filter(|_| mode == Mode::Builtin && record.is_none())
+        if let Some(device) = witness_disk::device(&settings)
+            && mode == Mode::Builtin
+            && record.is_none()
         {
             WitnessDisk::check(&*host, device)?;
         }
@@ -154,8 +157,9 @@ impl Daemon {
             Arc::clone(&dlm),
         )?;
         record.map(|record| record.resume(&node, &resources, &dlm)).transpose()?;
-        let (listeners, shutdown, upgrading) =
-            (Listeners::open(&node)?, Shutdown::default(), Mutex::default());
+        let listeners = Listeners::open(&node)?;
+        let shutdown = Shutdown::default();
+        let upgrading = Mutex::default();
         Ok(Arc::new(Self {
             host,
             mode,
@@ -180,7 +184,8 @@ impl Daemon {
             threads::spawn_joinable(name, move || work(&daemon))
         };
         DETACHED_THREADS.into_iter().for_each(|thread| drop(start(thread)));
-        let (leasing, running) = (LEASE_THREADS.map(start), THREADS.map(start));
+        let leasing = LEASE_THREADS.map(start);
+        let running = THREADS.map(start);
         if self.node.settings().is_real_time {
             self.host.raise_priority();
         }
@@ -226,7 +231,8 @@ impl Daemon {
 
     /// What `lockstep status` shows.
     pub fn report(&self) -> Vec<Subject> {
-        let (mut cluster, name) = (self.node.report(), |address| self.node.name_at(address));
+        let mut cluster = self.node.report();
+        let name = |address| self.node.name_at(address);
         self.channels.report(&mut cluster, name);
         self.resources.report_stop(&mut cluster);
         if let Some(why) = self.resources.unsaved_cib() {

@@ -164,7 +164,8 @@ impl DlmService {
             last_id: 0,
             events: VecDeque::new(),
         };
-        let (state, changed) = (Mutex::new(state), Condvar::new());
+        let state = Mutex::new(state);
+        let changed = Condvar::new();
         let tls = PeerTls::new(host.tls());
         Arc::new(Self {
             host,
@@ -257,7 +258,9 @@ impl DlmService {
     }
 
     fn perform(self: &Arc<Self>, state: &mut State, out: Vec<Output>) {
-        if let Some(groups) = state.groups.as_ref().filter(|_| state.manager.has_group_work()) {
+        if let Some(groups) = state.groups.as_ref()
+            && state.manager.has_group_work()
+        {
             groups.wake();
         }
         let mut packets: BTreeMap<NodeId, Vec<u8>> = BTreeMap::new();

@@ -79,7 +79,8 @@ pub enum FencePeerError {
 /// If the peer is unknown, no cluster manager answers, this node is evicted meanwhile, or nothing is decided within the timeout.
 pub fn run() -> Result<ExitCode, FencePeerError> {
     let mut peer = Peer::new(host_from_environment().ok_or(FencePeerError::NoPeer)?);
-    let (began, mut daemon) = (Instant::now(), None);
+    let began = Instant::now();
+    let mut daemon = None;
     let mut next_request = began;
     let mut first_evictions = None;
     loop {

@@ -78,7 +78,8 @@ impl Links {
     }
 
     pub fn replace(&mut self, table: LinkTable) {
-        (self.receiver, self.table) = (HeartbeatReceiver::new(table.peer_addresses()), table);
+        self.receiver = HeartbeatReceiver::new(table.peer_addresses());
+        self.table = table;
     }
 
     pub fn sockets(&self) -> Vec<Arc<dyn Datagrams>> {

@@ -43,11 +43,13 @@ impl Listeners {
         shutdown: &Shutdown,
     ) {
         let accept = |listener: Arc<dyn Listener>| {
-            let (own, resources) = (Arc::clone(&listener), Arc::clone(resources));
+            let own = Arc::clone(&listener);
+            let resources = Arc::clone(resources);
             threads::spawn(move || resources.listen(&*own));
             listener
         };
-        let (mut open, mut known) = (Vec::from_iter(self.0.iter().cloned().map(accept)), None);
+        let mut open = Vec::from_iter(self.0.iter().cloned().map(accept));
+        let mut known = None;
         while !shutdown.is_set() {
             let current = (node.all_addresses(), node.token());
             if known.replace(current.clone()).as_ref() != Some(&current) {

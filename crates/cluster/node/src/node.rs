@@ -212,7 +212,8 @@ impl Node {
             settings: Arc::new(settings),
         };
         let own_name = state.name_of(id);
-        let (state, changed) = (Mutex::new(state), Condvar::new());
+        let state = Mutex::new(state);
+        let changed = Condvar::new();
         Ok(Arc::new(Self { host, channels, tokens, id, own_name, state, changed }))
     }
 
@@ -319,7 +320,8 @@ impl Node {
     /// Records the outcome of an access to the witness disk.
     pub fn set_witness_problem(&self, problem: Option<String>) {
         let mut state = self.state();
-        (state.witness_read_at, state.witness_problem) = (problem.is_none().then(now), problem);
+        state.witness_read_at = problem.is_none().then(now);
+        state.witness_problem = problem;
     }
 
     /// Returns the current membership view, and the weight of this node, which the quorum witness uses to

@@ -70,9 +70,11 @@ pub fn run_node(mode: Mode) -> Result<(), DaemonError> {
     let _registration = observe::serve(observe::Program::Cluster, "", move || reporter.report());
     // The sockets are bound, so requests from now on will be answered.
     readiness::notify("READY=1");
-    let (signalled, has_left) = (signals.handle(), Shutdown::default());
+    let signalled = signals.handle();
+    let has_left = Shutdown::default();
     let ran = std::thread::scope(|scope| {
-        let (daemon, [membership, resources, locks]) = (&daemon, &servers);
+        let daemon = &daemon;
+        let [membership, resources, locks] = &servers;
         let serving = [
             scope.spawn(|| {
                 membership.serve_with_roles(roles::membership, |peer, request| {

@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_hung_or_full_disk_is_reported_and_gets_the_latest_value_later() {
-        let ((outcome, outcomes), (attempt, attempts)) = (channel(), channel());
+        let (outcome, outcomes) = channel();
+        let (attempt, attempts) = channel();
         let saver = Saver::spawn("file".into(), move |value: &u8| {
             attempt.send(*value).unwrap();
             outcomes.recv().unwrap()

@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn a_restart_learns_the_longest_token_of_the_previous_run() {
-        let (root, seconds) = (tempfile::tempdir().unwrap(), Duration::from_secs);
+        let root = tempfile::tempdir().unwrap();
+        let seconds = Duration::from_secs;
         let open = |token| {
             TokenStore::open(Arc::new(crate::host::System::default()), root.path(), "node", seconds(token))
         };

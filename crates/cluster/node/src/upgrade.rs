@@ -163,7 +163,8 @@ fn attempt(node: &Node, resources: &ResourceService, dlm: &DlmService) -> Result
         resources.freeze(|resources, shutdown_locks| {
             dlm.freeze(|locks| {
                 node.freeze(|snapshot| {
-                    let (began, pid) = (Instant::now(), std::process::id());
+                    let began = Instant::now();
+                    let pid = std::process::id();
                     match serde_json::to_vec(&Record {
                         pid,
                         node: snapshot,

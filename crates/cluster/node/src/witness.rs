@@ -60,7 +60,8 @@ impl WitnessDaemon {
     /// If one of those is unusable.
     pub fn open(host: Arc<dyn Host>, root: &Path) -> Result<Self, WitnessError> {
         let files = Configured::read(&*host, root)?;
-        let (codec, settings) = (files.codec(), files.settings);
+        let codec = files.codec();
+        let settings = files.settings;
         if !settings.witness.as_ref().is_some_and(|own| matches!(own.location, WitnessLocation::Machine(_))) {
             return Err(WitnessError::NoWitness);
         }
@@ -80,7 +81,8 @@ impl WitnessDaemon {
 
     /// Makes the daemon a source of `lockstep status`.
     pub(crate) fn register(&self) -> Registration {
-        let (stats, settings) = (Arc::clone(&self.stats), self.settings.clone());
+        let stats = Arc::clone(&self.stats);
+        let settings = self.settings.clone();
         let report = move || vec![stats.lock().describe(&settings)];
         observe::serve(Program::Witness, "", report).sampled(POLL_INTERVAL)
     }
@@ -95,7 +97,8 @@ impl WitnessDaemon {
         let addresses = settings.nodes.iter().flat_map(|node| &node.addresses);
         let mut receiver =
             HeartbeatReceiver::new(addresses.filter_map(|address| resolve(address, &settings).ok()));
-        let (mut datagram, mut saved) = ([0; DATAGRAM_BYTES_MAX], witness.write_history());
+        let mut datagram = [0; DATAGRAM_BYTES_MAX];
+        let mut saved = witness.write_history();
         while !shutdown.is_set() {
             let awaited = host.await_datagram(std::slice::from_ref(&socket), POLL_INTERVAL);
             let (len, from) = match awaited.and_then(|()| socket.receive_from(&mut datagram)) {

@@ -157,7 +157,9 @@ fn report(node: &Node, device: &Path, result: Result<(), RecordError>) {
         ),
         _ => format!("{}: {why}", device.display()),
     });
-    if let Some(why) = problem.as_ref().filter(|_| node.witness_problem() != problem) {
+    if let Some(why) = problem.as_ref()
+        && node.witness_problem() != problem
+    {
         tracing::error!(why, "cannot access the witness disk; it gives no vote until you restore access");
     }
     node.set_witness_problem(problem);

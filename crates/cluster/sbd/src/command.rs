@@ -34,7 +34,9 @@ fn dispatch(arguments: &Arguments) -> Result<ExitCode, String> {
         [&arguments.command].into_iter().chain(&arguments.operands).map(String::as_str).collect();
     let is_daemon = words == ["watch"];
     let settings = Settings::of_command(&arguments.options, is_daemon).map_err(|why| why.to_string());
-    if let Some(why) = settings.as_ref().err().filter(|_| is_daemon) {
+    if let Some(why) = settings.as_ref().err()
+        && is_daemon
+    {
         Obstacle::from(why.clone()).record();
     }
     let settings = &settings?;

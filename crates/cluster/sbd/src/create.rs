@@ -160,7 +160,8 @@ fn await_nodes(
 }
 
 fn describe(device: &Path, created: &Created, outcome: &mut Outcome) {
-    let (path, header) = (device.display(), &created.header);
+    let path = device.display();
+    let header = &created.header;
     outcome.output += &format!(
         "Initializing device {path}\nCreating version {} header on device {path} (uuid: {})\n\
          Initializing {} slots on device {path}\nDevice {path} is initialized.\n",

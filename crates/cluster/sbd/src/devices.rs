@@ -23,11 +23,14 @@ fn each<T: Send + 'static>(
     majority: Option<usize>,
     work: impl Fn(&Disk<'_>) -> Result<T, DiskError> + Send + Sync + 'static,
 ) -> Results<T> {
-    let (work, (finish, finished)) = (Arc::new(work), channel());
+    let work = Arc::new(work);
+    let (finish, finished) = channel();
     let start = |(index, path): (usize, &PathBuf)| {
         let activity = Arc::new(Activity::default());
-        let (work, finish, path, own) =
-            (Arc::clone(&work), finish.clone(), path.clone(), Arc::clone(&activity));
+        let work = Arc::clone(&work);
+        let finish = finish.clone();
+        let path = path.clone();
+        let own = Arc::clone(&activity);
         std::thread::spawn(move || {
             // The caller may have stopped waiting.
             let _ = finish.send((index, Disk::open(&path, &own).and_then(|disk| work(&disk))));
@@ -39,7 +42,8 @@ fn each<T: Send + 'static>(
         let count = |is_ok: bool| {
             jobs.iter().flat_map(|(_, result)| result).filter(|own| own.is_ok() == is_ok).count()
         };
-        let (succeeded, possible) = (count(true), jobs.len() - count(false));
+        let succeeded = count(true);
+        let possible = jobs.len() - count(false);
         if succeeded == possible
             || majority.is_some_and(|majority| succeeded >= majority || possible < majority)
         {
@@ -96,7 +100,8 @@ fn on_majority(
 
 /// Puts a message into a node's mailboxes, and waits until the node has obeyed it or was reset by its watchdog.
 pub fn send(settings: &Settings, node: &str, message: Message) -> Result<(), String> {
-    let (node, sender) = (node.to_owned(), settings.node.clone());
+    let node = node.to_owned();
+    let sender = settings.node.clone();
     on_majority(settings, move |disk| {
         let header = disk.header()?;
         let slot = disk.find(&header, &node)?;
@@ -145,7 +150,8 @@ fn check_not_withdrawn(mailbox: Mailbox) -> Result<(), DiskError> {
 
 /// Sends a test message, and waits for the node to clear it.
 pub fn ping(settings: &Settings, node: &str) -> Result<(), String> {
-    let (node, sender) = (node.to_owned(), settings.node.clone());
+    let node = node.to_owned();
+    let sender = settings.node.clone();
     on_majority(settings, move |disk| {
         let header = disk.header()?;
         let slot = disk.find(&header, &node)?;

@@ -164,7 +164,8 @@ fn disarm(watchdog: Option<Watchdog>) -> ExitCode {
 /// Returns the flag for a request to exit. The signals that would otherwise kill the daemon, and so reset the node, are
 /// caught: the original takes SIGUSR1 as a hint to try its devices again.
 fn handle_signals() -> std::io::Result<Arc<AtomicBool>> {
-    let (exits, ignored) = (Arc::default(), Arc::default());
+    let exits = Arc::default();
+    let ignored = Arc::default();
     for (signal, flag) in [(SIGTERM, &exits), (SIGINT, &exits), (SIGHUP, &ignored), (SIGUSR1, &ignored)] {
         signal_hook::flag::register(signal, Arc::clone(flag))?;
     }
@@ -238,8 +239,10 @@ impl Watcher {
             if is_signalled.swap(false, Relaxed) {
                 self.request_exit();
             }
-            let (mut state, now) = (self.state(), boottime());
-            let (verdict, starved) = (state.health.judge(now), now.saturating_sub(state.health.fed_at()));
+            let mut state = self.state();
+            let now = boottime();
+            let verdict = state.health.judge(now);
+            let starved = now.saturating_sub(state.health.fed_at());
             let timeout = seconds(state.timeouts.in_effect().watchdog_s);
             drop(state);
             let warning_after = self.settings.warning_after.unwrap_or(timeout * 3 / 5);
@@ -271,7 +274,8 @@ impl Watcher {
 
     /// `left` is the time until the watchdog expires.
     fn reset(&self, mut watchdog: Option<Watchdog>, ordered: Option<Reset>, why: &str, left: Duration) -> ! {
-        let (kind, why) = (ordered.unwrap_or(self.settings.timeout_action), why.to_owned());
+        let kind = ordered.unwrap_or(self.settings.timeout_action);
+        let why = why.to_owned();
         // A log that blocks must not keep a node without a watchdog running.
         let logged =
             std::thread::Builder::new().spawn(move || tracing::error!(why, ?kind, "resetting this node"));
@@ -344,7 +348,8 @@ impl Watcher {
     fn answer(&self, request: Request) -> Status {
         let mut state = self.state();
         state.health.handle(request, boottime());
-        let (mut problems, has_devices) = (self.device_problems(&state), !self.settings.devices.is_empty());
+        let mut problems = self.device_problems(&state);
+        let has_devices = !self.settings.devices.is_empty();
         let timeout = state.resets_after;
         let in_effect = state.timeouts.in_effect();
         let msgwait_s = in_effect.msgwait_s;

@@ -60,7 +60,9 @@ pub fn corosync_cfgtool(args: Vec<OsString>) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let status = status();
-    if let Some(original) = corosync_original::find(PROGRAM, status.as_ref()).filter(|_| !options.status) {
+    if let Some(original) = corosync_original::find(PROGRAM, status.as_ref())
+        && !options.status
+    {
         return match corosync_original::run(&original, &args) {
             Ok(0) if options.reload && status.is_some() => {
                 exit_status(PROGRAM, daemon::change_membership(&Request::Reload))

@@ -210,7 +210,8 @@ impl CommandLine {
     fn edit(&self, cib: &mut Element, input: Option<&Element>) -> Result<(), Failure> {
         let needed = || input.ok_or_else(|| Failure::usage("Please supply XML to process with -X, -x or -p"));
         let had_duplicate = cluster_cib::duplicate_id(cib).is_some();
-        let (target, sections) = (self.target(), mandatory_sections(cib));
+        let target = self.target();
+        let sections = mandatory_sections(cib);
         if self.create {
             edit::create(cib, target, needed()?)?;
         } else if self.modify {

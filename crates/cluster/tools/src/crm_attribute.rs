@@ -280,14 +280,16 @@ impl CommandLine {
             }
             Ok::<_, Failure>(deleted)
         })?;
-        for pair in deleted.iter().filter(|_| !self.quiet) {
-            let name = pair.get("name").unwrap_or_default();
-            output.line(format!(
-                "Deleted {} {}: id={} name={name}",
-                location.scope(),
-                location.noun(),
-                pair.id()
-            ));
+        if !self.quiet {
+            for pair in deleted.iter() {
+                let name = pair.get("name").unwrap_or_default();
+                output.line(format!(
+                    "Deleted {} {}: id={} name={name}",
+                    location.scope(),
+                    location.noun(),
+                    pair.id()
+                ));
+            }
         }
         Ok(())
     }

@@ -54,7 +54,8 @@ pub fn crm_failcount(args: Vec<OsString>) -> ExitCode {
 
 impl CommandLine {
     fn execute(&self, output: &mut Output) -> Result<(), Failure> {
-        let (snapshot, node) = (Snapshot::load()?, tool::node_name(self.node.as_deref())?);
+        let snapshot = Snapshot::load()?;
+        let node = tool::node_name(self.node.as_deref())?;
         snapshot.configuration().node(&node).ok_or_else(|| Failure::no_node(&node))?;
         let id = base_name(&self.resource);
         if snapshot.instances(id).is_empty() {

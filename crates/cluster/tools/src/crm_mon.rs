@@ -116,7 +116,8 @@ fn failure(why: &Failure, line: &CommandLine, args: &[OsString]) -> (String, u8)
 
 /// Resolves `--node` and `--resource`. As in Pacemaker, a name that matches nothing selects nothing.
 fn with_filters(snapshot: &Snapshot, line: &CommandLine, options: &Options) -> (Options, Vec<UnknownName>) {
-    let (mut options, mut mistakes) = (options.clone(), Vec::new());
+    let mut options = options.clone();
+    let mut mistakes = Vec::new();
     let configuration = snapshot.configuration();
     if let Some(name) = line.node.as_deref().filter(|name| *name != "*") {
         let tagged = snapshot.tagged(name);

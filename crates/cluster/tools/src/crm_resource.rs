@@ -35,8 +35,8 @@ fn execute(line: &CommandLine, output: &mut Output) -> Result<(), Failure> {
     let action = agent::Action::of(command);
     if command.digests {
         return Err(Failure::unsupported("--digests"));
-    } else if let Some((name, _)) =
-        line.overrides.iter().chain(&line.option).next().filter(|_| action.is_none())
+    } else if let Some((name, _)) = line.overrides.iter().chain(&line.option).next()
+        && action.is_none()
     {
         return Err(Failure::usage(format!(
             "the parameter `{name}` needs --validate or a --force-* command"

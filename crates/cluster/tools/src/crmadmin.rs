@@ -102,15 +102,18 @@ impl CommandLine {
         let mut cib = manager::query()?;
         let is_wanted = self.nodes.iter().any(|kind| kind == "all" || kind == "cluster");
         let mut list = Element::new("nodes");
-        for node in cib.child_mut("configuration").child_mut("nodes").all("node").filter(|_| is_wanted) {
-            let (name, id) = (node.get("uname").unwrap_or_default(), node.id());
-            output.line(match (self.quiet, self.bash_export) {
-                (true, _) => name.to_owned(),
-                (false, true) => format!("export {name}={id}"),
-                (false, false) => format!("cluster node: {name} ({id})"),
-            });
-            list.children
-                .push(Element::new("node").with("type", "cluster").with("name", name).with("id", id));
+        if is_wanted {
+            for node in cib.child_mut("configuration").child_mut("nodes").all("node") {
+                let name = node.get("uname").unwrap_or_default();
+                let id = node.id();
+                output.line(match (self.quiet, self.bash_export) {
+                    (true, _) => name.to_owned(),
+                    (false, true) => format!("export {name}={id}"),
+                    (false, false) => format!("cluster node: {name} ({id})"),
+                });
+                list.children
+                    .push(Element::new("node").with("type", "cluster").with("name", name).with("id", id));
+            }
         }
         output.element(list);
         Ok(())

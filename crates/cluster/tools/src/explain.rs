@@ -65,7 +65,9 @@ fn explanation(line: &CommandLine) -> Result<String, Error> {
         Some(id) => configuration.primitives_of(base_name(id)).iter().collect(),
         None => configuration.primitives().collect(),
     };
-    if let Some(id) = id.filter(|_| subject.is_empty()) {
+    if let Some(id) = id
+        && subject.is_empty()
+    {
         return Err(UnknownName::resource(id, &configuration).into());
     }
     let transition = cluster_scheduler::explain(&configuration, &status, snapshot.now_s());
@@ -184,7 +186,8 @@ impl Cluster<'_> {
         let counts = counts.filter(|own| own.count.value() > 0);
         let counts: Vec<String> = counts.map(|own| format!("{} on {}", own.count, own.node)).collect();
         if !counts.is_empty() {
-            let (counts, id) = (counts.join(", "), &primitive.id);
+            let counts = counts.join(", ");
+            let id = &primitive.id;
             text += &format!("  Fail count: {counts}. `crm resource cleanup {id}` clears it.\n");
         }
         text

@@ -100,7 +100,8 @@ fn log_in(options: &Options) -> CommandResult<Cloud> {
 }
 
 fn find_servers(options: &Options) -> CommandResult<(Cloud, Vec<Server>)> {
-    let (plugs, cloud) = (options.plugs()?, log_in(options)?);
+    let plugs = options.plugs()?;
+    let cloud = log_in(options)?;
     let servers = plugs.into_iter().map(|plug| cloud.find(plug)).collect::<Result<_, _>>()?;
     Ok((cloud, servers))
 }
@@ -120,7 +121,9 @@ fn set_power_and_wait(cloud: &Cloud, server: &mut Server, is_on: bool, options: 
     let is_limited = options.power_timeout > 0
         && !options.disable_timeout.as_deref().map_or(has_fencer, cluster_cib::is_yes);
     let interval = options.stonith_status_sleep.map_or(POLL_INTERVAL, Duration::from_secs);
-    let (began, mut is_accepted, mut conflicts): (Instant, bool, u32) = (Instant::now(), false, 0);
+    let began: Instant = Instant::now();
+    let mut is_accepted: bool = false;
+    let mut conflicts: u32 = 0;
     let mut obstacle = String::new();
     let mut tolerate = |why: CloudError| {
         obstacle = format!("; the last error was: {why}");

@@ -199,7 +199,8 @@ fn submit(
         check_safety(&snapshot_of(status)?, &changed)?;
     }
     let warnings = check(current, &mut changed, shown)?;
-    let (before, after) = (stored(current).to_string(), stored(&changed).to_string());
+    let before = stored(current).to_string();
+    let after = stored(&changed).to_string();
     let configure = (before != after).then(|| Request::Configure { epoch: version(current)[1], cib: after });
     let mut requests = configure.iter().chain(&requests);
     if let Some(first) = requests.next() {

@@ -151,7 +151,9 @@ fn tool(program: &str, args: &[&str]) -> Result<String, AgentError> {
 }
 
 fn metadata(agent: &Agent) -> String {
-    let (name, description, version) = (agent.name, agent.description, env!("CARGO_PKG_VERSION"));
+    let name = agent.name;
+    let description = agent.description;
+    let version = env!("CARGO_PKG_VERSION");
     let mut text = format!(
         "<?xml version=\"1.0\"?>\n<!DOCTYPE resource-agent SYSTEM \"ra-api-1.dtd\">\n<resource-agent name=\"{name}\" version=\"{version}\">\n\
          <version>1.1</version>\n<longdesc lang=\"en\">{description}</longdesc>\n<shortdesc lang=\"en\">{description}</shortdesc>\n\

@@ -121,7 +121,8 @@ pub fn corosync_quorumtool(args: Vec<OsString>) -> ExitCode {
 fn quorum(status: &Status, date: &str, options: &CommandLine) -> String {
     let is_quorate = status.is_quorate();
     let members = || status.nodes.iter().filter(|node| node.is_member);
-    let (total, quorum) = (status.total_votes(), status.needed_votes());
+    let total = status.total_votes();
+    let quorum = status.needed_votes();
     let mut flags = String::new();
     for (is_set, flag) in [
         (status.two_node, "2Node "),
@@ -182,7 +183,9 @@ fn members(status: &Status, options: &CommandLine) -> String {
         let _ =
             writeln!(text, "{:>10} {:>10} {}{name}{local}", options.id(node.id), node.votes, column(device));
     }
-    if let Some(votes) = status.witness_votes.filter(|_| status.has_witness) {
+    if let Some(votes) = status.witness_votes
+        && status.has_witness
+    {
         let _ = writeln!(text, "{:>10} {votes:>10} {}Qdevice", options.id(0), column(""));
     }
     text

@@ -57,7 +57,8 @@ impl FormerRoles {
     /// Restores only the roles that no other command has changed.
     pub fn restoration(&self, cib: &mut Element) -> Result<Restoration, EditError> {
         let is_other_stop = |role: &str| role != OWN_STOP && role.eq_ignore_ascii_case(OWN_STOP);
-        let (mut adjustments, mut overruled) = (Vec::new(), Vec::new());
+        let mut adjustments = Vec::new();
+        let mut overruled = Vec::new();
         for (id, former) in &self.0 {
             let resource = find_resource(cib, id)?;
             if family(resource).into_iter().filter_map(role).any(is_other_stop) {

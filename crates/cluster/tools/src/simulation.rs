@@ -90,16 +90,20 @@ impl<'a> Simulation<'a> {
 
     pub fn bring_up(&mut self, name: &str) -> Result<(), UnknownName> {
         let node = self.node(name)?;
-        (node.is_member, node.has_controller) = (Some(true), true);
-        (node.join, node.expected) = (Some(Join::Member), Some(Join::Member));
+        node.is_member = Some(true);
+        node.has_controller = true;
+        node.join = Some(Join::Member);
+        node.expected = Some(Join::Member);
         Ok(())
     }
 
     /// The node has shut down or was fenced, so nothing runs there.
     pub fn take_down(&mut self, name: &str) -> Result<(), UnknownName> {
         let node = self.node(name)?;
-        (node.is_member, node.has_controller) = (Some(false), false);
-        (node.join, node.expected) = (Some(Join::Down), Some(Join::Down));
+        node.is_member = Some(false);
+        node.has_controller = false;
+        node.join = Some(Join::Down);
+        node.expected = Some(Join::Down);
         node.attributes.clear();
         node.resources.clear();
         Ok(())
@@ -244,7 +248,8 @@ impl<'a> Simulation<'a> {
     }
 
     fn record(&mut self, action: &AgentAction, code: i32) -> Result<(), UnknownName> {
-        let (configuration, now_s) = (self.configuration, self.now_s);
+        let configuration = self.configuration;
+        let now_s = self.now_s;
         let primitive = self.primitive(&action.resource);
         let node = self.node(&action.node)?;
         let id = existing_id(node, &action.resource).to_owned();

@@ -49,7 +49,8 @@ fn run(arguments: &Arguments, report: &mut Report) -> Result<(), Failure> {
         let why = format!("{option} is unsupported: configure fence devices and levels in the CIB");
         return Err(Failure::new(UNIMPLEMENTED, why));
     }
-    let (command, timeout_ms) = (&arguments.command, arguments.timeout);
+    let command = &arguments.command;
+    let timeout_ms = arguments.timeout;
     let requests =
         [(&command.fence, Action::Off), (&command.reboot, Action::Reboot), (&command.unfence, Action::On)];
     let agent = Agent {
@@ -224,7 +225,8 @@ fn parameters(arguments: &Arguments) -> Result<Attributes, Failure> {
 }
 
 fn validate(arguments: &Arguments, agent: &Agent, report: &mut Report) -> Result<(), Failure> {
-    let (parameters, timeout) = (parameters(arguments)?, Duration::from_millis(arguments.timeout));
+    let parameters = parameters(arguments)?;
+    let timeout = Duration::from_millis(arguments.timeout);
     let program = fence::program(agent);
     let ended = program.map(|program| fence::validate(&program, &parameters, timeout));
     let (status, message): (u8, String) = match ended {

@@ -137,7 +137,8 @@ fn render_progress(
     let done = (per_mille / 50) as usize;
     write!(out, "\t[{}>{}] ", "=".repeat(done.saturating_sub(1)), ".".repeat(20 - done))?;
     write!(out, "{kind}:{:3}.{}% ", per_mille / 10, per_mille % 10)?;
-    let (left, total) = (progress.left_kib.min(progress.total_kib), progress.total_kib);
+    let left = progress.left_kib.min(progress.total_kib);
+    let total = progress.total_kib;
     if total > KIB_SHOWN_MAX {
         // The kernel shifts the number of blocks.
         write!(out, "({}/{})M", left >> 12 << 2, total >> 12 << 2)?;
@@ -160,7 +161,8 @@ fn render_progress(
 /// Returns the progress in thousandths, with the kernel's rounding: it counts 4 KiB blocks and shifts before
 /// it divides.
 fn per_mille_done(progress: &SyncProgress) -> u64 {
-    let (left, total) = (progress.left_kib / 4, progress.total_kib / 4);
+    let left = progress.left_kib / 4;
+    let total = progress.total_kib / 4;
     if left > total {
         return if total > 0 { 0 } else { 1000 };
     }

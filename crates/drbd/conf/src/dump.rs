@@ -179,7 +179,9 @@ fn write_host(out: &mut Indented, host: &Host) {
                 });
             }
         }
-        if let Some(address) = host.address.as_ref().filter(|_| host.selector != HostSelector::Floating) {
+        if let Some(address) = host.address.as_ref()
+            && host.selector != HostSelector::Floating
+        {
             write_address(out, address);
         }
     });

@@ -121,7 +121,8 @@ fn write_host(out: &mut Indented, host: &Host) {
             element(out, &format!("volume vnr=\"{}\"", volume.number), |out| write_volume(out, volume));
         }
         if let Some(address) = &host.address {
-            let (family, port) = (address.family(), address.port);
+            let family = address.family();
+            let port = address.port;
             out.line(format_args!(
                 "<address family=\"{family}\" port=\"{port}\">{}</address>",
                 address.written

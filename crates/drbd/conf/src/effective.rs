@@ -18,7 +18,9 @@ use super::{v9, value};
 pub fn expand(config: &mut Config) {
     v9::lower(config);
     for resource in &mut config.resources {
-        if let Some(common) = config.common.as_ref().filter(|_| resource.v9.template.is_none()) {
+        if let Some(common) = config.common.as_ref()
+            && resource.v9.template.is_none()
+        {
             inherit_sections(common, &mut resource.sections);
         }
         for host in &mut resource.hosts {

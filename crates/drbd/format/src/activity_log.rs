@@ -30,7 +30,8 @@ pub const CONTEXT_MAX: usize = 919;
 /// Returns the index of the 4 KiB block that holds transaction `number`, counted from the start of the log.
 /// Successive transactions go to successive stripes (`al_tr_number_to_on_disk_sector`).
 pub fn ring_block(number: u32, al_stripes: u32, al_stripe_size_4k: u32) -> u64 {
-    let (stripes, stripe_blocks) = (u64::from(al_stripes.max(1)), u64::from(al_stripe_size_4k.max(1)));
+    let stripes = u64::from(al_stripes.max(1));
+    let stripe_blocks = u64::from(al_stripe_size_4k.max(1));
     let position = u64::from(number) % (stripes * stripe_blocks);
     position % stripes * stripe_blocks + position / stripes
 }

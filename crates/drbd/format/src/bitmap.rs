@@ -146,14 +146,16 @@ impl Bitmap {
 
     /// Sets or clears the bits in `from..to`, and returns the number that changed.
     fn change_bits(&mut self, mut from: u64, to: u64, is_set: bool) -> u64 {
-        let (to, before) = (to.min(self.bits), self.set);
+        let to = to.min(self.bits);
+        let before = self.set;
         while from < to {
             if from.is_multiple_of(Page::BITS) && to - from >= Page::BITS {
                 self.replace_page((from / Page::BITS) as usize, Page::uniform(is_set));
                 from += Page::BITS;
                 continue;
             }
-            let (at, end) = ((from / 64) as usize, (from + 1).next_multiple_of(64).min(to));
+            let at = (from / 64) as usize;
+            let end = (from + 1).next_multiple_of(64).min(to);
             let mask: u64 = !0 >> (64 - (end - from)) << (from % 64);
             self.replace(at, if is_set { self.word(at) | mask } else { self.word(at) & !mask });
             from = end;

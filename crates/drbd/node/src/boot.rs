@@ -58,7 +58,8 @@ pub fn admit_logins() -> io::Result<()> {
 
 /// Lets the console end the wait for the peer. Returns when drbd.service has started, or a user wants to log in.
 fn prompt() -> io::Result<()> {
-    let (mut console, mut waiter) = (None, None);
+    let mut console = None;
+    let mut waiter = None;
     loop {
         if !waiter.is_some_and(waits_for_peer) {
             if !Jobs::list()?.starting().any(|unit| unit == DRBD) {

@@ -238,12 +238,14 @@ fn serve() -> io::Result<()> {
     let stopper = server.stopper();
     let signals = Signals::new([SIGTERM, SIGINT])?;
     spawn_named("signals", {
-        let (registry, stopper) = (Arc::clone(&registry), stopper.clone());
+        let registry = Arc::clone(&registry);
+        let stopper = stopper.clone();
         move || stop_on_signal(signals, &registry, &stopper)
     })?;
     let proc_file = Arc::new(ProcFile::new(run.join("proc/drbd")));
     spawn_named("proc", {
-        let (registry, proc_file) = (Arc::clone(&registry), Arc::clone(&proc_file));
+        let registry = Arc::clone(&registry);
+        let proc_file = Arc::clone(&proc_file);
         move || loop {
             proc_file.refresh(&registry);
             std::thread::sleep(PROC_INTERVAL);

@@ -77,7 +77,8 @@ impl Handlers {
 
 /// Links this program into the handlers' `PATH`, under the names of the DRBD tools.
 pub fn link_tools(run: &Path) -> io::Result<()> {
-    let (directory, program) = (run.join(TOOLS), std::env::current_exe()?);
+    let directory = run.join(TOOLS);
+    let program = std::env::current_exe()?;
     control::create_socket_directory(&directory)?;
     let staged = directory.join(".new");
     ["drbdadm", "drbdsetup", "drbdmeta"].into_iter().try_for_each(|name| {
@@ -112,7 +113,8 @@ fn run_handler(call: &HandlerCall) -> u8 {
 /// The output is read on a thread of its own, because a process that the handler leaves behind keeps the pipe open.
 fn run_logging(call: &HandlerCall) -> io::Result<ExitStatus> {
     let (output, input) = io::pipe()?;
-    let (handler, subject) = (call.handler.name(), call.subject.to_string());
+    let handler = call.handler.name();
+    let subject = call.subject.to_string();
     std::thread::Builder::new()
         .name("drbd-output".into())
         .spawn(move || log_output(handler, &subject, output))?;

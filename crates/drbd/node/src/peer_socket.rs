@@ -161,7 +161,8 @@ impl PeerSocket {
                 encoded.into_iter().rev().for_each(|packet| self.queue.push_front(Segment::Header(packet)));
                 continue;
             }
-            let (mut skip, mut count): (usize, usize) = (self.sent, 0);
+            let mut skip: usize = self.sent;
+            let mut count: usize = 0;
             let mut slices = [IoSlice::new(&[]); SEGMENTS_MAX];
             for (slot, bytes) in slices.iter_mut().zip(self.queue.iter().map_while(Segment::bytes)) {
                 *slot = IoSlice::new(&bytes[std::mem::take(&mut skip)..]);
@@ -227,7 +228,8 @@ pub fn prepare(socket: &Socket) -> io::Result<()> {
 /// limits where permitted.
 fn set_buffers(socket: &Socket, options: SocketOptions) -> io::Result<()> {
     // The kernel doubles these values to allow for its own overhead.
-    let (send, receive) = (options.send_buffer_bytes / 2, options.receive_buffer_bytes / 2);
+    let send = options.send_buffer_bytes / 2;
+    let receive = options.receive_buffer_bytes / 2;
     if send != 0 && rustix::net::sockopt::set_socket_send_buffer_size_force(socket, send as usize).is_err() {
         socket.set_send_buffer_size(send as usize)?;
     }
@@ -285,7 +287,8 @@ mod tests {
         let (near, mut far) = UnixStream::pair().unwrap();
         [&near, &far].iter().for_each(|end| end.set_nonblocking(true).unwrap());
         let packets = || BitmapPackets::new(0, Bitmap::new(16 << 20), Agreed::NOTHING, false);
-        let (mut socket, mut received) = (PeerSocket::new(near.into()), Vec::new());
+        let mut socket = PeerSocket::new(near.into());
+        let mut received = Vec::new();
         socket.push(vec![1], None);
         socket.push_bitmap(packets());
         socket.push(vec![2], None);

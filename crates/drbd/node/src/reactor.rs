@@ -193,11 +193,13 @@ impl Reactor {
         };
         let queued = match op {
             DiskOp::Read { offset, buffer } => {
-                let (rest, offset) = (&mut buffer[*done_bytes..], *offset + *done_bytes as u64);
+                let rest = &mut buffer[*done_bytes..];
+                let offset = *offset + *done_bytes as u64;
                 transfer(Transfer::Read { into: rest.as_mut_ptr(), len: rest.len(), offset }, Some(buffer))
             }
             DiskOp::Write { offset, data, fua } => {
-                let (rest, offset) = (&data.bytes()[*done_bytes..], *offset + *done_bytes as u64);
+                let rest = &data.bytes()[*done_bytes..];
+                let offset = *offset + *done_bytes as u64;
                 let flags = if *fua { libc::RWF_DSYNC } else { 0 };
                 transfer(
                     Transfer::Write { from: rest.as_ptr(), len: rest.len(), offset, flags },

@@ -147,7 +147,8 @@ fn is_established(device: &DeviceStatus) -> bool {
 }
 
 fn check_replication(subject: &mut Subject, resource: &ResourceStatus, device: &DeviceStatus) {
-    let (flags, out_of_sync_kib) = (device.flags, device.counters.out_of_sync_kib);
+    let flags = device.flags;
+    let out_of_sync_kib = device.counters.out_of_sync_kib;
     let peer = resource.addresses.map_or_else(|| "the peer".to_owned(), |(_, peer)| peer.to_string());
     let (code, reason) = match device.connection {
         C::StandAlone | C::Disconnecting => {
@@ -295,7 +296,9 @@ mod tests {
         assert!((0..states.len() as u16).all(|volume| engine.add_volume(volume, volume.into())));
         let mut status = engine.status();
         for (device, &(connection, peer_disk)) in status.devices.iter_mut().zip(states) {
-            (device.connection, device.disk, device.peer_disk) = (connection, D::UpToDate, peer_disk);
+            device.connection = connection;
+            device.disk = D::UpToDate;
+            device.peer_disk = peer_disk;
         }
         status
     }

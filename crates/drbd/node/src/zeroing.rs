@@ -50,7 +50,8 @@ impl Granules {
         if !found.file_type().is_block_device() {
             return Some(Self { bytes: FILE_BLOCK_BYTES, offset: 0 });
         }
-        let (major, minor) = (rustix::fs::major(found.rdev()), rustix::fs::minor(found.rdev()));
+        let major = rustix::fs::major(found.rdev());
+        let minor = rustix::fs::minor(found.rdev());
         let number = |name: &str| -> Option<u64> {
             std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/{name}"))
                 .ok()?
@@ -109,7 +110,8 @@ impl ZeroableDisk for File {
 
     fn offload(&self, range: &Range<u64>, may_unmap: bool) -> io::Result<()> {
         let how = if may_unmap { FallocateFlags::PUNCH_HOLE } else { FallocateFlags::ZERO_RANGE };
-        let (how, len) = (how | FallocateFlags::KEEP_SIZE, range.end - range.start);
+        let how = how | FallocateFlags::KEEP_SIZE;
+        let len = range.end - range.start;
         Ok(rustix::io::retry_on_intr(|| rustix::fs::fallocate(self, how, range.start, len))?)
     }
 
@@ -305,7 +307,8 @@ mod tests {
 
     #[test]
     fn whole_granules_are_discarded_and_the_edges_zeroed() {
-        let (disk, range) = (MemoryDisk::new(7, Some(GRANULES), true), 512..5 * MIB);
+        let disk = MemoryDisk::new(7, Some(GRANULES), true);
+        let range = 512..5 * MIB;
         Zeroing::default().zero(&disk, range.clone(), true).unwrap();
         disk.assert_zeroes_exactly(range.clone());
         let whole: u64 = 5 * MIB - GRANULES.bytes;
@@ -316,7 +319,8 @@ mod tests {
 
     #[test]
     fn disk_that_ignores_discards_still_reads_as_zeroes() {
-        let (disk, zeroing) = (MemoryDisk::new(7, Some(GRANULES), false), Zeroing::default());
+        let disk = MemoryDisk::new(7, Some(GRANULES), false);
+        let zeroing = Zeroing::default();
         // The second range begins with zeroes, which must not fool the probe.
         for range in [0..2 * MIB, MIB..6 * MIB, 6 * MIB..11 * MIB] {
             zeroing.zero(&disk, range.clone(), true).unwrap();

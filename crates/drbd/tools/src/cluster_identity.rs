@@ -54,7 +54,8 @@ impl ClusterTools {
         command.args(arguments).envs(self.path.iter().map(|path| ("PATH", path)));
         let mut child =
             command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
-        let (stdout, (sender, receiver)) = (child.stdout.take()?, std::sync::mpsc::channel());
+        let stdout = child.stdout.take()?;
+        let (sender, receiver) = std::sync::mpsc::channel();
         std::thread::spawn(move || sender.send(read_to_string(stdout)));
         let output = receiver.recv_timeout(TOOL_TIMEOUT);
         if output.is_err() {
@@ -77,7 +78,8 @@ pub struct LocalNode {
 impl LocalNode {
     /// `resource` is `None` if drbd.conf does not have it.
     pub fn new(name: String, host_name: String, resource: Option<&Resource>) -> Self {
-        let (mut floating, mut peers) = (None, Vec::new());
+        let mut floating = None;
+        let mut peers = Vec::new();
         if let Some(Resource { name, hosts, .. }) = resource {
             for host in hosts {
                 if !host.applies_to(&host_name) {

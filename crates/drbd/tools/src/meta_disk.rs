@@ -161,7 +161,8 @@ impl MetaDisk {
         if self.placement != Placement::Internal {
             return last_known::remove(minor);
         }
-        let (bytes, device_uuid) = (self.bytes, block.device_uuid);
+        let bytes = self.bytes;
+        let device_uuid = block.device_uuid;
         let now = LastKnown { bytes, path: Some(self.path.display().to_string()), device_uuid };
         if last_known::load(minor).is_none_or(|known| known != now) {
             last_known::save(minor, &now);

@@ -14,7 +14,8 @@ pub fn json(resources: &[ResourceStatus]) -> Value {
 fn resource_json(resource: &ResourceStatus) -> Value {
     let any = |holds: fn(&DeviceFlags) -> bool| resource.devices.iter().any(|device| holds(&device.flags));
     let suspended = any(|f| f.io_suspended);
-    let (user, no_data) = (any(|f| f.suspended_user), any(|f| f.suspended_no_data));
+    let user = any(|f| f.suspended_user);
+    let no_data = any(|f| f.suspended_no_data);
     let fencing = any(|f| f.suspended_fencing);
     json!({
         "name": resource.name,

@@ -191,7 +191,8 @@ enum NotSynced {
 
 impl NotSynced {
     fn of(device: &DeviceStatus) -> Option<Self> {
-        let (worse, better) = (device.disk.min(device.peer_disk), device.disk.max(device.peer_disk));
+        let worse = device.disk.min(device.peer_disk);
+        let better = device.disk.max(device.peer_disk);
         if !device.connection.is_connected() {
             Some(Self::StandAlone)
         } else if worse == DiskState::UpToDate {

@@ -53,18 +53,23 @@ impl<'a> Bitmap<'a> {
 
     /// Reports how the group differs from `claimed`, and returns whether it does.
     fn compare(&self, report: &Report<'_>, claimed: &[u8]) -> bool {
-        let (addr, states, before) = (self.entry.addr.get(), self.states(), report.count());
+        let addr = self.entry.addr.get();
+        let states = self.states();
+        let before = report.count();
         let Some(header) = self.header().filter(|_| !self.is_damaged()) else {
             report.damage(format_args!("resource group {addr}: a header is damaged; rebuilding the bitmap"));
             return true;
         };
-        let (recorded, counted) = ((header.free.get(), header.dinodes.get()), counts(&states));
+        let recorded = (header.free.get(), header.dinodes.get());
+        let counted = counts(&states);
         if recorded != counted {
             report.damage(format_args!(
                 "resource group {addr}: the free blocks and the inodes are {recorded:?}, but {counted:?} in the bitmap; correcting them"
             ));
         }
-        let (mut leaked, mut unlinked, mut wrong) = (0, 0, 0);
+        let mut leaked = 0;
+        let mut unlinked = 0;
+        let mut wrong = 0;
         for (marked, claimed) in
             states.chunks(1).zip(claimed.chunks(1)).filter(|(marked, claimed)| marked != claimed)
         {
@@ -96,7 +101,8 @@ impl<'a> Bitmap<'a> {
             self.header().map_or((0.into(), generation.into()), |old| (old.flags & !TRIMMED, old.generation));
         header.crc.set(header.checksum());
         for (index, old) in self.parts() {
-            let (mut block, bytes) = (old.to_vec(), self.entry.bitmap_part(index, self.draft.geometry()).1);
+            let mut block = old.to_vec();
+            let bytes = self.entry.bitmap_part(index, self.draft.geometry()).1;
             if index == 0 {
                 block[..size_of::<RgrpHeader>()].copy_from_slice(header.as_bytes());
             } else if BlockKind::of(old) != Some(BlockKind::ResourceBitmap) {

@@ -32,7 +32,8 @@ impl BlockMap {
         inode: &Inode<impl AsRef<[u8]> + AsMut<[u8]>>,
         blocks: u64,
     ) -> Result<Self> {
-        let (geometry, height) = (draft.geometry(), usize::from(inode.dinode().height.get()));
+        let geometry = draft.geometry();
+        let height = usize::from(inode.dinode().height.get());
         let mut map = Self { content: Vec::new(), indirect: Vec::new(), has_more: false };
         if (1..geometry.height_bytes.len()).contains(&height) {
             let mut level = pointers(inode.body()).to_vec();
@@ -73,7 +74,8 @@ impl BlockMap {
 /// Corrects a file's `di_height` if its pointers add up to `di_blocks` only at the height that its size needs. At a wrong
 /// height, intact blocks would be freed.
 pub(crate) fn correct_height(draft: &Draft<'_>, inode: &mut Inode<&mut [u8]>) -> Result {
-    let (dinode, geometry) = (*inode.dinode(), draft.geometry());
+    let dinode = *inode.dinode();
+    let geometry = draft.geometry();
     let size = dinode.size.get();
     let needed = if size <= geometry.stuffed_bytes_max as u64 { 0 } else { geometry.height_for(size) };
     if dinode.height == needed {
@@ -130,7 +132,8 @@ pub(crate) fn build(
             return Ok(());
         }
         let indirect = |chunk: &[U64]| {
-            let (addr, header) = (space.allocate_block()?, BlockKind::Indirect.header(0));
+            let addr = space.allocate_block()?;
+            let header = BlockKind::Indirect.header(0);
             draft
                 .write(Stage::New, addr, &[header.as_bytes(), chunk.as_bytes()].concat())
                 .map(|()| U64::new(addr))

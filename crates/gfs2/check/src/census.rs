@@ -204,7 +204,8 @@ impl Pass<'_> {
                 (Some(_), _) => self.walk_indirect(walk, pointer, below - 1)?,
             };
             if !is_good {
-                (*stored, is_changed) = (U64::ZERO, true);
+                *stored = U64::ZERO;
+                is_changed = true;
                 walk.bad_pointers += 1;
             }
         }
@@ -235,7 +236,9 @@ impl Pass<'_> {
     }
 
     fn visit_directory(&mut self, inode: &mut Inode<&mut [u8]>, walk: &mut Walk) -> Result {
-        let (own, ledger, mut links) = (inode.inum(), &mut self.census.ledger, 2_u32);
+        let own = inode.inum();
+        let ledger = &mut self.census.ledger;
+        let mut links = 2_u32;
         let layout = directory::read(self.draft, inode, &[], |entry| {
             let parent = (entry.target.kind == DIRECTORY).then_some(own);
             ledger.add_entry(Link { inum: entry.target.inum, kind: entry.target.kind, parent });

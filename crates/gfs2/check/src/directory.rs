@@ -103,7 +103,8 @@ struct Place {
 impl<V: FnMut(&Entry<'_>)> Reader<'_, V> {
     /// Returns a power of two of pointers, or none.
     fn read_table(&mut self, directory: &Inode<impl AsRef<[u8]> + AsMut<[u8]>>) -> Result<Vec<u64>> {
-        let (dinode, geometry) = (directory.dinode(), self.draft.geometry());
+        let dinode = directory.dinode();
+        let geometry = self.draft.geometry();
         let depths = geometry.hash_pointers.ilog2() as u16..=DEPTH_MAX;
         let stated = Some(dinode.depth.get()).filter(|depth| depths.contains(depth));
         let implied = depths.clone().find(|depth| dinode.size == 8 << depth);
@@ -157,8 +158,8 @@ impl<V: FnMut(&Entry<'_>)> Reader<'_, V> {
         }
         let mut all = Vec::new();
         for (addr, block) in &chain {
-            let (leaf, found) =
-                (leaf_header(block), entries::parse(&block[LEAF_BYTES..], &mut self.layout.fault));
+            let leaf = leaf_header(block);
+            let found = entries::parse(&block[LEAF_BYTES..], &mut self.layout.fault);
             let is_in_place = place.is_some_and(|Place { depth, prefix }| {
                 let belongs = |entry: &Entry<'_>| u64::from(entry.hash) << depth >> u32::BITS == prefix;
                 u32::from(leaf.depth.get()) == depth && found.iter().all(belongs)
@@ -177,8 +178,8 @@ impl<V: FnMut(&Entry<'_>)> Reader<'_, V> {
 
     fn read_leaf(&mut self, addr: u64) -> Result<Option<Vec<u8>>> {
         let block = self.draft.read(addr)?;
-        let (is_leaf, owner) =
-            (BlockKind::of(&block) == Some(BlockKind::Leaf), leaf_header(&block).inode.get());
+        let is_leaf = BlockKind::of(&block) == Some(BlockKind::Leaf);
+        let owner = leaf_header(&block).inode.get();
         self.layout.require(is_leaf, || format!("block {addr} is no leaf"));
         if owner == self.own.addr.get() {
             return Ok(Some(block));

@@ -55,8 +55,8 @@ pub(crate) fn adopt_named(
     census: &Census,
     strays: &Strays,
 ) -> Result<bool> {
-    let (mut pending, mut has_adopted) =
-        (Vec::from_iter(census.directories.iter().rev().map(|(addr, _)| *addr)), false);
+    let mut pending = Vec::from_iter(census.directories.iter().rev().map(|(addr, _)| *addr));
+    let mut has_adopted = false;
     while let Some(addr) = pending.pop() {
         report.progress("Searching for lost inodes", addr, space.blocks().end)?;
         let Some(inode) = Inode::read(draft, addr)? else { continue };
@@ -69,7 +69,9 @@ pub(crate) fn adopt_named(
             }
             // A file can contain another file system's inodes, but not at their own addresses.
             let is_credible = !space.is_claimed(addr) || Inode::read(draft, addr)?.is_some();
-            if let Some(mut inode) = Inode::named(draft, inum)?.filter(|_| is_credible) {
+            if let Some(mut inode) = Inode::named(draft, inum)?
+                && is_credible
+            {
                 adopt(draft, report, space, &mut inode)?;
                 pending.extend(inode.dinode().is_directory().then_some(addr));
                 has_adopted = true;
@@ -123,7 +125,9 @@ pub(crate) fn adopt_misplaced(
 ) -> Result<bool> {
     let mut has_adopted = false;
     for addr in misplaced {
-        if let Some(mut inode) = Inode::misplaced(draft, addr)?.filter(|_| !space.is_claimed(addr)) {
+        if let Some(mut inode) = Inode::misplaced(draft, addr)?
+            && !space.is_claimed(addr)
+        {
             adopt(draft, report, space, &mut inode)?;
             has_adopted = true;
         }

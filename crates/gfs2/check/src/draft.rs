@@ -136,7 +136,8 @@ impl<'a> Draft<'a> {
 
     /// The content of one of [`Self::versions`].
     pub fn version(&self, version: (u64, Stage)) -> Result<Vec<u8>> {
-        let (mut changes, mut block) = (self.changes.lock(), vec![0; self.block_bytes()]);
+        let mut changes = self.changes.lock();
+        let mut block = vec![0; self.block_bytes()];
         let offset = changes.versions[&version];
         changes.load(offset, &mut block).map(|()| block)
     }

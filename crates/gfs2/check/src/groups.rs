@@ -100,7 +100,8 @@ pub(crate) fn locate(
         groups.extend(known.map_or_else(|| search.fill(*addr, end), |entry| vec![entry]));
     }
     // A header need not point to a group that was added later.
-    if let Some(start) = groups.last().map(RindexEntry::end).filter(|_| !search.is_complete)
+    if let Some(start) = groups.last().map(RindexEntry::end)
+        && !search.is_complete
         && let Some(end) = search.counted_end(&groups, start, total_blocks)
     {
         groups.extend(search.fill(start, draft.blocks().end.min(end + search.group_blocks_min())));
@@ -144,7 +145,8 @@ impl Search<'_> {
     /// The address of each group, and its entry if that is known.
     fn starts(&self) -> Result<Vec<(u64, Option<RindexEntry>)>> {
         let mut starts: Vec<(u64, Option<RindexEntry>)> = Vec::new();
-        let (mut end, mut announced) = (self.draft.blocks().start, None);
+        let mut end = self.draft.blocks().start;
+        let mut announced = None;
         while let Some(addr) = self.next(end, announced)? {
             self.report.progress("Finding the resource groups", addr, self.draft.blocks().end)?;
             let follows_known = starts.last().is_none_or(|(_, entry)| entry.is_some());
@@ -200,7 +202,8 @@ impl Search<'_> {
 
     /// Divides a range into as few groups as `mkfs.gfs2` could have.
     fn fill(&self, start: u64, end: u64) -> Vec<RindexEntry> {
-        let (block, blocks) = (self.draft.geometry().block, end.saturating_sub(start));
+        let block = self.draft.geometry().block;
+        let blocks = end.saturating_sub(start);
         if blocks <= length_for(block, BLOCKS_PER_BYTE.into()) {
             return Vec::new();
         }

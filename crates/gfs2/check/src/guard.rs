@@ -51,7 +51,9 @@ impl Device for Guarded<'_> {
     /// The checker's reads of the superblock all start with it.
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
         self.device.read_at(into, offset)?;
-        if let Some(original) = self.original.as_ref().filter(|_| offset == SUPERBLOCK_OFFSET) {
+        if let Some(original) = self.original.as_ref()
+            && offset == SUPERBLOCK_OFFSET
+        {
             into.iter_mut().zip(original.as_bytes()).for_each(|(byte, original)| *byte = *original);
         }
         Ok(())

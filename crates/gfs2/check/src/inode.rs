@@ -23,9 +23,13 @@ fn fields(block: &[u8]) -> &Dinode {
 impl Inode {
     pub fn new(geometry: &Geometry, inum: Inum, mode: u32, flags: Flags, time: Timestamp) -> Self {
         let mut dinode = Dinode { header: BlockKind::Dinode.header(0), num: inum, ..Dinode::new_zeroed() };
-        (dinode.mode, dinode.flags, dinode.nlink, dinode.blocks) =
-            (mode.into(), flags.0.into(), 1.into(), 1.into());
-        (dinode.goal_meta, dinode.goal_data, dinode.generation) = (inum.addr, inum.addr, inum.formal_ino);
+        dinode.mode = mode.into();
+        dinode.flags = flags.0.into();
+        dinode.nlink = 1.into();
+        dinode.blocks = 1.into();
+        dinode.goal_meta = inum.addr;
+        dinode.goal_data = inum.addr;
+        dinode.generation = inum.formal_ino;
         dinode.set_atime(time);
         dinode.set_mtime(time);
         dinode.set_ctime(time);
@@ -42,7 +46,8 @@ impl Inode {
     /// Reads the inode that an entry names, without the bitmap's word for it. The entry makes up for a wrong address in
     /// the inode, unless that is the copy of another.
     pub fn named(draft: &Draft<'_>, inum: Inum) -> Result<Option<Self>> {
-        let (addr, mut block) = (inum.addr.get(), draft.read(inum.addr.get())?);
+        let addr = inum.addr.get();
+        let mut block = draft.read(inum.addr.get())?;
         let stated = fields(&block).num;
         if stated.addr == addr {
             return Ok(Self::recognize(block, addr, draft.geometry()).filter(|_| stated == inum));
@@ -133,7 +138,8 @@ impl<B: AsRef<[u8]> + AsMut<[u8]>> Inode<B> {
 
     fn correct_shape(&mut self, geometry: &Geometry) {
         let dinode = *self.dinode();
-        let (height, size) = (usize::from(dinode.height.get()), dinode.size.get());
+        let height = usize::from(dinode.height.get());
+        let size = dinode.size.get();
         let fits_inside = size <= geometry.stuffed_bytes_max as u64;
         let has_content_blocks = dinode.blocks > 1 + u64::from(dinode.eattr != 0);
         if height >= geometry.height_bytes.len() || height == 0 && !fits_inside {

@@ -35,9 +35,11 @@ fn content_of(draft: &Draft<'_>, inode: &Inode) -> Result<Vec<u64>> {
 }
 
 fn with_content(draft: &Draft<'_>, jid: u32, inode: &Inode, content: &[u64]) -> Option<Journal> {
-    let (size, block) = (inode.dinode().size.get(), draft.geometry().block);
+    let size = inode.dinode().size.get();
+    let block = draft.geometry().block;
     let extents = content.chunk_by(|one, next| *one != 0 && one + 1 == *next).scan(0, |logical, run| {
-        let (physical, blocks) = (Some(run[0]).filter(|addr| *addr != 0), run.len() as u64);
+        let physical = Some(run[0]).filter(|addr| *addr != 0);
+        let blocks = run.len() as u64;
         Some(Extent { logical: std::mem::replace(logical, *logical + blocks), physical, blocks })
     });
     Journal::new(jid, inode.addr(), size, block, &Vec::from_iter(extents)).ok()
@@ -45,9 +47,12 @@ fn with_content(draft: &Draft<'_>, jid: u32, inode: &Inode, content: &[u64]) -> 
 
 /// Returns the newest log header, and whether the sequence numbers rise all the way around to it.
 fn survey(draft: &Draft<'_>, report: &Report<'_>, journal: &Journal) -> Result<(Option<LogHeader>, bool)> {
-    let (shift, blocks) = (draft.geometry().block.shift(), u64::from(journal.blocks));
-    let (mut head, mut descents): (Option<LogHeader>, u32) = (None, 0);
-    let (mut ends, mut at): (Option<(u64, u64)>, u32) = (None, 0);
+    let shift = draft.geometry().block.shift();
+    let blocks = u64::from(journal.blocks);
+    let mut head: Option<LogHeader> = None;
+    let mut descents: u32 = 0;
+    let mut ends: Option<(u64, u64)> = None;
+    let mut at: u32 = 0;
     let mut torn: Option<LogHeader> = None;
     let mut buffer = vec![0; READ_BYTES_MAX as usize];
     while at < journal.blocks {
@@ -141,7 +146,8 @@ pub(crate) fn salvage(draft: &Draft<'_>, report: &Report<'_>, jid: u32, inode: &
     replay(draft, report, &journal, &head)?;
     // Only the head is known to be the journal's own block, so that becomes the unmount header.
     let at = head.block.get();
-    let (sequence, addr) = (head.sequence.get() + 1, journal.address(at));
+    let sequence = head.sequence.get() + 1;
+    let addr = journal.address(at);
     let clean = LogHeader::new(jid, sequence, UNMOUNT | USERSPACE, 0, at, addr, inode.addr());
     draft.write(Stage::Recovered, addr, &clean.into_block(draft.block_bytes()))
 }

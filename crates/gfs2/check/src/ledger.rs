@@ -35,7 +35,8 @@ impl Ledger {
     }
 
     fn add(&mut self, link: Link, times: u64) {
-        let (mut hasher, index) = (DefaultHasher::new(), self.index(link.inum.addr.get()));
+        let mut hasher = DefaultHasher::new();
+        let index = self.index(link.inum.addr.get());
         link.hash(&mut hasher);
         self.sums[index] = self.sums[index].wrapping_add(hasher.finish().wrapping_mul(times));
     }

@@ -90,7 +90,8 @@ impl<'a> Links<'a> {
             self.report.progress("Checking the names", *addr, self.space.blocks().end)?;
             let Some(inode) = self.inode(*addr)? else { continue };
             directory::read(self.draft, &inode, &[], |entry| {
-                let (target, addr) = (entry.target, entry.target.inum.addr.get());
+                let target = entry.target;
+                let addr = entry.target.inum.addr.get();
                 if census.ledger.is_suspect(addr) {
                     suspects.entry(addr).or_default().push(Name {
                         directory: inode.inum(),
@@ -121,7 +122,8 @@ impl<'a> Links<'a> {
                 .iter()
                 .try_for_each(|name| self.remove(name, &format!("names block {addr}, which is no inode")));
         };
-        let (right, is_directory) = (Target::of(&inode), inode.dinode().is_directory());
+        let right = Target::of(&inode);
+        let is_directory = inode.dinode().is_directory();
         let parent =
             if is_directory { directory::read(self.draft, &inode, &[], |_| {})?.parent } else { None };
         names.sort_by_key(|name| (name.target.inum != right.inum, Some(name.directory) != parent));
@@ -217,7 +219,8 @@ impl<'a> Links<'a> {
         }
         let shelter = self.lost_and_found(now)?;
         for orphan in std::mem::take(&mut self.orphans) {
-            let (addr, listing) = (orphan.inum.addr.get(), self.edit(shelter.addr.get())?);
+            let addr = orphan.inum.addr.get();
+            let listing = self.edit(shelter.addr.get())?;
             let name = unused_name(listing, &format!("lost_{}_{addr}", type_name(orphan.kind)), |_| false);
             listing.set(name.as_bytes(), orphan);
             self.report.inode(addr, format_args!("it has no name; linking it as {LOST_AND_FOUND}/{name}"));

@@ -45,7 +45,8 @@ impl<'a> Plan<'a> {
     /// # Errors
     /// If a write fails. No node then mounts the file system until another run has finished the repair.
     pub fn write(&self) -> Result {
-        let (device, versions) = (self.draft.device(), self.draft.versions());
+        let device = self.draft.device();
+        let versions = self.draft.versions();
         for stage in Stage::ALL {
             for version in versions.iter().filter(|(_, of)| *of == stage) {
                 let block =

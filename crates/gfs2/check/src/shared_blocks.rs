@@ -18,7 +18,8 @@ const COPIED_BYTES_MAX: u64 = 1 << 30;
 /// Claims all that lies below shared indirect blocks, so that it is not allocated before the next census reaches it. The
 /// other owner may have taken such a block for data.
 pub(crate) fn reserve_below(draft: &Draft<'_>, space: &mut Space, unwalked: &[(u64, u16)]) -> Result {
-    let (mut waiting, mut seen) = (unwalked.to_vec(), HashSet::new());
+    let mut waiting = unwalked.to_vec();
+    let mut seen = HashSet::new();
     while let Some((addr, levels)) = waiting.pop() {
         let block = draft.read(addr)?;
         if BlockKind::of(&block) != Some(BlockKind::Indirect) || !seen.insert(addr) {
@@ -74,7 +75,8 @@ impl Copier {
                     .copy_from_slice(&copy.unwrap_or(0).to_be_bytes());
                 draft.write(Stage::InPlace, pointer.holder, &holder)?;
             }
-            let ((inode, first), count) = (of_inode[0], of_inode.len());
+            let (inode, first) = of_inode[0];
+            let count = of_inode.len();
             let holes =
                 if lost == 0 { String::new() } else { format!(", but the file gets holes for {lost}") };
             report.inode(

@@ -113,8 +113,8 @@ impl Space {
     /// The blocks from `from` on that are marked as `wanted`.
     pub fn marked_as(&self, wanted: BlockState, from: u64) -> impl Iterator<Item = u64> {
         self.groups[self.first_group_ending_after(from)..].iter().flat_map(move |group| {
-            let (first, next) =
-                (group.entry.data0.get(), move |pair| find(&group.marked, &group.marked, pair, wanted));
+            let first = group.entry.data0.get();
+            let next = move |pair| find(&group.marked, &group.marked, pair, wanted);
             std::iter::successors(next(from.saturating_sub(first) as u32), move |pair| next(pair + 1))
                 .map(move |pair| first + u64::from(pair))
         })
@@ -122,7 +122,8 @@ impl Space {
 
     /// Allocates `blocks` blocks in few runs, each a multiple of `unit`.
     pub fn allocate_runs(&mut self, blocks: u64, unit: u64) -> Result<Vec<u64>> {
-        let (mut found, long) = (Vec::new(), unit.max(blocks / LONG_RUNS_MAX));
+        let mut found = Vec::new();
+        let long = unit.max(blocks / LONG_RUNS_MAX);
         for (must_be_unmarked, length_min) in [(true, long), (false, long), (true, unit), (false, unit)] {
             let mut needed = blocks - found.len() as u64;
             let is_needed = |run: &Range<u64>| {
@@ -144,8 +145,8 @@ impl Space {
 
     fn unclaimed_runs(&self, must_be_unmarked: bool, length_min: u64) -> impl Iterator<Item = Range<u64>> {
         let runs = self.groups.iter().flat_map(move |group| {
-            let (first, other) =
-                (group.entry.data0.get(), if must_be_unmarked { &group.marked } else { &group.claimed });
+            let first = group.entry.data0.get();
+            let other = if must_be_unmarked { &group.marked } else { &group.claimed };
             let is_free = move |pair: &u32| {
                 [&group.claimed, other].iter().all(|map| state(map, *pair) == BlockState::Free)
             };
@@ -178,7 +179,8 @@ impl Space {
                     *from = pair;
                     return Ok(group.entry.data0.get() + u64::from(pair));
                 }
-                (*index, *from) = (*index + 1, 0);
+                *index += 1;
+                *from = 0;
             }
         }
         Err(Error::Full)

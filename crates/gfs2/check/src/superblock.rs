@@ -41,8 +41,8 @@ pub(crate) fn read(device: &dyn Device, report: &Report<'_>) -> Result<Superbloc
         }
         Err(why) => {
             let format = Some(stored.fs_format.get()).filter(|format| Superblock::FORMATS.contains(format));
-            let (block, format) =
-                (find_block_size(device, report)?, format.unwrap_or(*Superblock::FORMATS.end()));
+            let block = find_block_size(device, report)?;
+            let format = format.unwrap_or(*Superblock::FORMATS.end());
             report.damage(format_args!("{why}; rebuilding it, with blocks of {} bytes", block.bytes()));
             rebuilt(&stored, block, format)
         }

@@ -81,7 +81,8 @@ pub fn save(plan: &Plan<'_>, mut file: impl Write) -> io::Result<()> {
             .or_default()
             .push(disk_hash(&draft.version(version).map_err(io::Error::other)?));
     }
-    let (block_bytes, records) = (U32::new(draft.block_bytes() as u32), U64::new(blocks.len() as u64));
+    let block_bytes = U32::new(draft.block_bytes() as u32);
+    let records = U64::new(blocks.len() as u64);
     let header = Header { magic: MAGIC, version: U32::new(VERSION), block_bytes, records };
     file.write_all(header.as_bytes())?;
     let mut old = vec![0; draft.block_bytes()];

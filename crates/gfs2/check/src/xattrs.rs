@@ -30,7 +30,8 @@ impl Xattrs<'_> {
     /// Returns the pointers to the inode's attribute blocks, each before those in its target. It stops at a block that has
     /// been claimed, because that is another inode's to repair.
     pub fn check(&self, inode: &mut Inode<&mut [u8]>) -> Result<Vec<Pointer>> {
-        let (first, mut found) = (inode.dinode().eattr.get(), Vec::new());
+        let first = inode.dinode().eattr.get();
+        let mut found = Vec::new();
         let block = if first == 0 { Vec::new() } else { self.read(first)? };
         let own =
             Pointer { holder: inode.addr(), offset: std::mem::offset_of!(Dinode, eattr), target: first };

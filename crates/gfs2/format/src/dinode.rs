@@ -180,7 +180,9 @@ impl Dinode {
         BlockKind::Dinode.check(block)?;
         let dinode = Self::from_block(block)?;
         ensure(dinode.num.addr == addr, PLACE, "di_num.no_addr", dinode.num.addr, addr)?;
-        let (height, depth, size) = (dinode.height.get(), dinode.depth.get(), dinode.size.get());
+        let height = dinode.height.get();
+        let depth = dinode.depth.get();
+        let size = dinode.size.get();
         let height_max = geometry.height_bytes.len() - 1;
         ensure(
             usize::from(height) <= height_max,
@@ -250,15 +252,18 @@ impl Dinode {
     }
 
     pub fn set_mtime(&mut self, time: Timestamp) {
-        (self.mtime, self.mtime_ns) = (I64::new(time.s), U32::new(time.ns));
+        self.mtime = I64::new(time.s);
+        self.mtime_ns = U32::new(time.ns);
     }
 
     pub fn set_ctime(&mut self, time: Timestamp) {
-        (self.ctime, self.ctime_ns) = (I64::new(time.s), U32::new(time.ns));
+        self.ctime = I64::new(time.s);
+        self.ctime_ns = U32::new(time.ns);
     }
 
     pub fn set_atime(&mut self, time: Timestamp) {
-        (self.atime, self.atime_ns) = (I64::new(time.s), U32::new(time.ns));
+        self.atime = I64::new(time.s);
+        self.atime_ns = U32::new(time.ns);
     }
 }
 

@@ -145,7 +145,8 @@ impl<'a> Entries<'a> {
         let rest = &self.area[self.at..];
         let (dirent, after) = Dirent::ref_from_prefix(rest)
             .map_err(|_| Malformed::new(PLACE, "room", rest.len(), DIRENT_BYTES))?;
-        let (record, name) = (dirent.record_bytes.get() as usize, dirent.name_bytes.get() as usize);
+        let record = dirent.record_bytes.get() as usize;
+        let name = dirent.name_bytes.get() as usize;
         let is_valid = record >= DIRENT_BYTES && record.is_multiple_of(8) && record <= rest.len();
         if !is_valid {
             let expected = format!("{DIRENT_BYTES} to {}, a multiple of 8", rest.len());

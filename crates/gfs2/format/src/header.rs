@@ -157,7 +157,8 @@ impl BlockKind {
         let place = self.name();
         let (header, _) = MetaHeader::ref_from_prefix(block)
             .map_err(|_| Malformed::new(place, "length", block.len(), HEADER_BYTES))?;
-        let (magic, kind) = (header.magic.get(), header.kind.get());
+        let magic = header.magic.get();
+        let kind = header.kind.get();
         ensure(
             magic == MAGIC,
             place,

@@ -180,7 +180,8 @@ impl LogDescriptor {
         BlockKind::LogDescriptor.check(block)?;
         let (descriptor, addresses) = Self::read_from_prefix(block)
             .map_err(|_| Malformed::new(PLACE, "length", block.len(), DESCRIPTOR_BYTES))?;
-        let (length, count) = (descriptor.length.get(), descriptor.count.get());
+        let length = descriptor.length.get();
+        let count = descriptor.count.get();
         let within = (1..journal_blocks).contains(&length);
         ensure(within, PLACE, "ld_length", length, format_args!("1 to {journal_blocks}"))?;
         let kind = match descriptor.kind.get() {

@@ -97,7 +97,9 @@ impl RindexEntry {
     /// `Malformed` for the first field that is out of range.
     pub fn check(&self, geometry: &Geometry, device_blocks: u64) -> Result<(), Malformed> {
         const PLACE: &str = "rindex";
-        let (addr, length, data0) = (self.addr.get(), u64::from(self.length.get()), self.data0.get());
+        let addr = self.addr.get();
+        let length = u64::from(self.length.get());
+        let data0 = self.data0.get();
         let data = u64::from(self.data.get());
         let bytes = self.bitmap_bytes.get();
         ensure(length > 0, PLACE, "ri_length", length, "at least 1")?;
@@ -177,7 +179,8 @@ impl RgrpHeader {
         let (group, _) = Self::ref_from_prefix(block)
             .map_err(|_| Malformed::new(PLACE, "length", block.len(), GROUP_BYTES))?;
         let data = index.data.get();
-        let (free, dinodes) = (group.free.get(), group.dinodes.get());
+        let free = group.free.get();
+        let dinodes = group.dinodes.get();
         let sum = u64::from(free) + u64::from(dinodes);
         ensure(sum <= u64::from(data), PLACE, "rg_free + rg_dinodes", sum, format_args!("at most {data}"))?;
         // Resource groups written before Linux 4.15 have no checksum.

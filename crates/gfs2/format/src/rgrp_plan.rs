@@ -151,7 +151,8 @@ pub fn plan_rgrps(
     space: u64,
 ) -> Result<[RgrpRun; 2], PlanError> {
     let in_blocks = |mib: u32| (u64::from(mib) << 20) >> block.shift();
-    let (mut size, max) = (in_blocks(group_mib), in_blocks(GROUP_MIB_MAX));
+    let mut size = in_blocks(group_mib);
+    let max = in_blocks(GROUP_MIB_MAX);
     let mut length = stripe.distance(size);
     while length > max {
         // Stripe alignment pushed the length over the maximum.

@@ -100,7 +100,8 @@ impl Superblock {
         let (superblock, _) = Self::read_from_prefix(bytes)
             .map_err(|_| Malformed::new(PLACE, "length", bytes.len(), size_of::<Self>()))?;
         let format = superblock.fs_format.get();
-        let (first, last) = (Self::FORMATS.start(), Self::FORMATS.end());
+        let first = Self::FORMATS.start();
+        let last = Self::FORMATS.end();
         let is_known = Self::FORMATS.contains(&format);
         ensure(is_known, PLACE, "sb_fs_format", format, format_args!("{first} or {last}"))?;
         let multihost = superblock.multihost_format.get();

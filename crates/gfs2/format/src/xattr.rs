@@ -165,7 +165,8 @@ impl<'a> Attributes<'a> {
                 Some(known.ok_or_else(|| Malformed::new(PLACE, "ea_type", number, "0 to 4"))?)
             }
         };
-        let (name_bytes, value_bytes) = (usize::from(record.name_bytes), record.value_bytes.get() as usize);
+        let name_bytes = usize::from(record.name_bytes);
+        let value_bytes = record.value_bytes.get() as usize;
         let pointers = usize::from(record.pointers);
         if namespace.is_none() && pointers == 0 {
             let value = Value::Stuffed(&[]);
@@ -302,7 +303,8 @@ pub fn remove(bytes: &mut [u8], at: usize, previous: Option<usize>) {
     match previous {
         None => {
             let record = record_mut(bytes, at);
-            (record.namespace, record.pointers) = (0, 0);
+            record.namespace = 0;
+            record.pointers = 0;
         }
         Some(previous) => {
             let before = record_mut(bytes, previous);

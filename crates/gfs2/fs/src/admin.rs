@@ -196,7 +196,9 @@ impl FileSystem {
                 let stripe = Stripe { width: stripe_width, unit: stripe_unit };
                 let growth =
                     if is_dry_run { self.growth().plan_growth(stripe) } else { self.growth().grow(stripe) }?;
-                let (begin, device, groups) = (growth.begin, growth.device, growth.groups());
+                let begin = growth.begin;
+                let device = growth.device;
+                let groups = growth.groups();
                 return Ok(Reply::Growth { begin, device, groups });
             }
             Request::AddJournal { mib, quota_change_mib, sequence } => {

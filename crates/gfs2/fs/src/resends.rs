@@ -71,7 +71,8 @@ impl Resends {
     /// Blocks until `FileSystem::end_resends` may be called. `has_requests` returns whether the kernel has queued
     /// requests that no thread has read.
     pub fn wait(&self, has_requests: impl Fn() -> bool) {
-        let (mut polls, mut times_idle): (u32, u32) = (0, 0);
+        let mut polls: u32 = 0;
+        let mut times_idle: u32 = 0;
         // Twice in a row, because a thread counts a request only after it has read it.
         while times_idle < 2 {
             threads::sleep(POLL_INTERVAL);

@@ -79,12 +79,15 @@ mod tests {
 
     #[test]
     fn a_part_that_arrives_first_runs_after_its_predecessor() {
-        let (order, done) = (AppendOrder::default(), Mutex::new(Vec::new()));
+        let order = AppendOrder::default();
+        let done = Mutex::new(Vec::new());
         let (arrived, arrival) = channel();
         let first = order.enter(Part { ino: 7, offset: 100, len: 10 }, || false);
         std::thread::scope(|scope| {
             for offset in [120, 110] {
-                let (order, done, arrived) = (&order, &done, arrived.clone());
+                let order = &order;
+                let done = &done;
+                let arrived = arrived.clone();
                 scope.spawn(move || {
                     let _turn = order.enter(Part { ino: 7, offset, len: 10 }, || arrived.send(()).is_ok());
                     done.lock().push(offset);

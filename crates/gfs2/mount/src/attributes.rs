@@ -139,7 +139,9 @@ fn flags(
     bit: impl Fn(&Flag) -> u32,
 ) -> Option<(Flags, Flags)> {
     let known = CHATTR.iter().filter(|flag| bit(flag) != 0);
-    let (mut set, mut mask, mut rest) = (Flags(0), Flags(0), wanted & !ignored);
+    let mut set = Flags(0);
+    let mut mask = Flags(0);
+    let mut rest = wanted & !ignored;
     for flag in known {
         mask = mask | flag.of(is_directory);
         if wanted & bit(flag) != 0 {

@@ -100,7 +100,8 @@ impl DentryNames {
 
     fn rename(&self, from: Dentry, to: Dentry, is_exchange: bool) {
         let mut state = self.0.lock();
-        let (moved, replaced) = (state.remove(&from), state.remove(&to));
+        let moved = state.remove(&from);
+        let replaced = state.remove(&to);
         for (dentry, node) in [(to, moved), (from, replaced.filter(|_| is_exchange))] {
             if let Some(node) = node {
                 state.insert(dentry, node);

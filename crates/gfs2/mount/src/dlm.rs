@@ -37,7 +37,8 @@ impl DlmSocket {
         let stream = client.into_stream();
         stream.set_write_timeout(Some(PATIENCE)).map_err(|_| JoinError::NotRunning)?;
         let copy = || stream.try_clone().map_err(|_| JoinError::NotRunning);
-        let (reader, descriptor) = (copy()?, copy()?);
+        let reader = copy()?;
+        let descriptor = copy()?;
         Ok((
             Self { reader: Mutex::new(BufReader::new(reader)), stream, sending: Mutex::new(()) },
             descriptor.into(),

@@ -114,7 +114,8 @@ impl Handler {
         request: &MountRequest,
     ) -> Result<Self, Error> {
         let Mounted { fs, completed, shared } = mounted;
-        let (root, statistics) = (fs.root()?, fs.statfs()?);
+        let root = fs.root()?;
+        let statistics = fs.statfs()?;
         let flags = AtomicU32::new(request.flags.bits());
         let is_shared = shared.is_some();
         let caches_dentries = !is_shared || may_cache_dentries(&notifier, request);

@@ -78,7 +78,8 @@ impl CacheInvalidator for KernelCache {
     }
 
     fn evict_inode(&self, ino: u64) {
-        let (notifier, node) = (self.notifier.clone(), node_id(ino, self.root));
+        let notifier = self.notifier.clone();
+        let node = node_id(ino, self.root);
         let names = self.names.of(node);
         // These wait for the directory's lock and for the writeback of mapped pages, so they get their own thread.
         // Without one, the inode is deleted once the kernel evicts it by itself.

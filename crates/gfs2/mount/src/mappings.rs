@@ -145,7 +145,9 @@ impl Mappings {
         self.change(ino, |file| {
             file.opens = file.opens.saturating_sub(1);
             if !file.is_mappable() {
-                (file.size, file.is_sealed, file.has_hidden_opener) = (None, None, false);
+                file.size = None;
+                file.is_sealed = None;
+                file.has_hidden_opener = false;
                 file.has_unlisted_holes |= !std::mem::take(&mut file.holes).is_empty();
             }
         });
@@ -204,7 +206,8 @@ impl Mappings {
     /// Records attributes that are sent to the kernel. Returns whether a store can outdate their block count.
     pub fn report(&self, inode: &Attributes) -> bool {
         self.files.lock().get_mut(&inode.ino).is_some_and(|file| {
-            (file.permissions, file.size) = (Some(permissions(inode)), Some(inode.size));
+            file.permissions = Some(permissions(inode));
+            file.size = Some(inode.size);
             !file.holes.is_empty()
         })
     }

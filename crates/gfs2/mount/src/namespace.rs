@@ -61,7 +61,8 @@ pub fn run_in<T>(process: &str, act: impl FnOnce() -> T) -> io::Result<T> {
         fchdir(root)?;
         Ok(chroot(".")?)
     };
-    let (home, target) = (open_location("thread-self")?, open_location(process)?);
+    let home = open_location("thread-self")?;
+    let target = open_location(process)?;
     // Return even if entering failed, because it may have partly succeeded.
     let done = enter(&target).map(|()| act());
     enter(&home)?;

@@ -198,7 +198,8 @@ impl MountRequest {
         let read_only = if self.flags.contains(MountFlags::RDONLY) { ",ro" } else { "" };
         let submounts = if self.has_submounts.is_none() { ",submounts" } else { "" };
         let options = format!("{}{read_only}{submounts}", self.option_string);
-        let (device, directory) = (self.device.canonicalize()?, self.directory.canonicalize()?);
+        let device = self.device.canonicalize()?;
+        let directory = self.directory.canonicalize()?;
         Ok([device.into(), directory.into(), "-o".into(), options.into()])
     }
 

@@ -23,7 +23,8 @@ fn drop_capabilities(files: &FileRequest<'_>, inode: &Attributes) -> Result<(), 
     if !inode.has_xattrs {
         return Ok(());
     }
-    let (ino, name) = (inode.ino, b"capability");
+    let ino = inode.ino;
+    let name = b"capability";
     // Reading first keeps an append-only file without capabilities from refusing the removal.
     match files
         .xattr(ino, Namespace::Security, name)

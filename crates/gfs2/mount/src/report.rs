@@ -15,7 +15,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Registers the daemon for status queries. `lock_table` is given only for a shared mount.
 pub fn serve(handler: &Arc<Handler>, request: &MountRequest, lock_table: Option<String>) -> Registration {
-    let (handler, mounted) = (Arc::downgrade(handler), request.clone());
+    let handler = Arc::downgrade(handler);
+    let mounted = request.clone();
     let report = move || {
         Vec::from_iter(handler.upgrade().map(|handler| describe(&handler, &mounted, lock_table.as_deref())))
     };

@@ -50,7 +50,8 @@ impl Policy {
         // Loading a policy can renumber the classes.
         let class = fs::read(self.selinuxfs.join(format!("class/{}/index", class_of(creation.kind))))?;
         let name: String = creation.name.iter().map(|byte| format!("%{byte:02x}")).collect();
-        let (process, directory) = (text_of(creation.process_label)?, text_of(creation.directory_label)?);
+        let process = text_of(creation.process_label)?;
+        let directory = text_of(creation.directory_label)?;
         Ok(format!("{process} {directory} {} {name}", text_of(&class)?))
     }
 }

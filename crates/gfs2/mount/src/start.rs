@@ -41,7 +41,9 @@ pub fn mount(args: Vec<OsString>) -> ExitCode {
     }
     let is_worker = words.first().is_some_and(|word| word == WORKER);
     let request = MountRequest::parse(&words[if is_worker { 2 } else { 0 }..]);
-    if let Some(mistake) = request.invalid_options.first().filter(|_| !is_worker) {
+    if let Some(mistake) = request.invalid_options.first()
+        && !is_worker
+    {
         eprintln!("mount.gfs2: {mistake}\nTry `mount.gfs2 --help`.");
         return ExitCode::from(USAGE_ERROR);
     }

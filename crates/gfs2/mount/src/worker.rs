@@ -111,7 +111,8 @@ fn run_threads(
     supervisor: Option<Supervisor>,
 ) -> Result<(), WorkerError> {
     let EventSources { server, admin, signals, resends, registration } = sources;
-    let (notifier, no_signals) = (server.notifier(), signals.handle());
+    let notifier = server.notifier();
+    let no_signals = signals.handle();
     let device = request.device.clone();
     let request = Mutex::new(request);
     let controller = Controller { request: &request, supervisor: Mutex::new(supervisor) };

@@ -55,7 +55,8 @@ fn number(word: &str, database: &str) -> Option<u32> {
 
 /// Looks up the names of `accounts`, omitting those that have none.
 pub fn names(accounts: impl Iterator<Item = Account>) -> HashMap<Account, String> {
-    let (mut users, mut groups) = (Vec::new(), Vec::new());
+    let mut users = Vec::new();
+    let mut groups = Vec::new();
     for account in accounts {
         match account {
             Account::User(id) => users.push(id.to_string()),

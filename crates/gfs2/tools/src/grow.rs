@@ -118,7 +118,8 @@ fn grow(place: &Path, mount: &Mount, is_test: bool, level: i32) -> Result<bool, 
         println!("Gathering resource group information for {}", place.display());
     }
     let request = |is_dry_run| {
-        let (stripe_width, stripe_unit) = (stripe.width, stripe.unit);
+        let stripe_width = stripe.width;
+        let stripe_unit = stripe.unit;
         mounted::call(place, &Request::Grow { stripe_width, stripe_unit, is_dry_run })
     };
     let Reply::Growth { begin, device, groups } = request(true)? else {

@@ -67,10 +67,8 @@ fn run(args: Vec<OsString>) -> Result<String, (String, u8)> {
     let matches = getopt::parse(command_line(), args)
         .map_err(|text| usage_error(&format!("{}\nPlease use '-h' for help.", text.unwrap_or_default())))?;
     if matches.get_flag("h") {
-        let (about, lines) = (
-            command_line().get_long_about().map(ToString::to_string),
-            getopt::option_lines(&command_line(), 15),
-        );
+        let about = command_line().get_long_about().map(ToString::to_string);
+        let lines = getopt::option_lines(&command_line(), 15);
         let about = about.unwrap_or_default();
         return Ok(format!("Usage:\ngfs2_jadd [options] <device>\n\n{about}\n\nOptions:\n{lines}"));
     }
@@ -151,7 +149,8 @@ fn check_fit(mount: &Mount, new: &NewJournals) -> Result<BlockSize, CommandError
 /// The number of blocks, including dinode and indirect blocks, of a file with `content` data blocks
 /// (`lgfs2_space_for_data`).
 fn blocks_for(geometry: &Geometry, content: u64) -> u64 {
-    let (mut level, mut all) = (content, content + 1);
+    let mut level = content;
+    let mut all = content + 1;
     while level > geometry.dinode_pointers as u64 {
         level = level.div_ceil(geometry.indirect_pointers as u64);
         all += level;

@@ -150,7 +150,8 @@ impl Image {
         }
         let space = Allocator::new(&layout, wanted.journals, journal.total() as u32);
         let placed = SystemFiles::new(&geometry, space, numbers).place(wanted, &journals, &layout)?;
-        let (system_blocks, usage) = (placed.blocks, placed.space.into_usage());
+        let system_blocks = placed.blocks;
+        let usage = placed.space.into_usage();
         let mut superblock =
             Superblock::new(wanted.block, wanted.format, placed.master, placed.root, wanted.uuid);
         superblock.set_lock_proto(&wanted.lock_proto);

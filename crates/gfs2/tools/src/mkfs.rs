@@ -140,7 +140,8 @@ fn choose_block(options: &Options, topology: Topology) -> Result<BlockSize, Exit
     let bytes = options.block_bytes;
     let block = BlockSize::new(bytes)
         .map_err(|_| Exit::invalid("Block size must be a power of two between 512 and 4096"))?;
-    let (logical, mut physical) = (topology.logical_sector_bytes, topology.physical_sector_bytes);
+    let logical = topology.logical_sector_bytes;
+    let mut physical = topology.physical_sector_bytes;
     if topology.alignment_offset_bytes != 0 {
         eprintln!("Warning: device is not properly aligned. This may harm performance.");
         physical = logical;

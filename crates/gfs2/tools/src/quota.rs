@@ -203,7 +203,8 @@ fn check(place: &Path, repair: bool) -> Result<String, CommandError> {
     let mut text = String::new();
     for account in accounts {
         let used = |of: &BTreeMap<Account, u64>| of.get(&account).copied().unwrap_or_default();
-        let (recorded, counted) = (used(&recorded), used(&counted));
+        let recorded = used(&recorded);
+        let counted = used(&counted);
         if recorded == counted {
             continue;
         }

@@ -9,7 +9,8 @@ use gfs2_format::rgrp_plan::{PlanError, Stripe};
 /// # Errors
 /// If the stripe is too wide.
 pub fn from_topology(topology: Topology, block: BlockSize) -> Result<Stripe, PlanError> {
-    let (unit, width) = (topology.minimum_io_bytes, topology.optimal_io_bytes);
+    let unit = topology.minimum_io_bytes;
+    let width = topology.optimal_io_bytes;
     let sector = topology.physical_sector_bytes;
     // Sizes of one sector, or a width that is not a multiple of the unit, do not describe a stripe.
     if width <= sector || unit <= sector || !width.is_multiple_of(unit) {

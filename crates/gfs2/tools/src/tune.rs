@@ -119,7 +119,8 @@ fn ensure_unused(device: &FileDevice, path: &Path) -> Result<(), Failure> {
     }
     match other_nodes::find_use(device, path) {
         Use::Mounted(evidence) => {
-            let (name, unless) = (path.display(), evidence.misleads_if());
+            let name = path.display();
+            let unless = evidence.misleads_if();
             Err((
                 format!("{name}: {evidence}. Unmount it there first. If {unless}, make the peer Secondary"),
                 DEVICE,

@@ -217,7 +217,8 @@ impl NodeState {
     /// Changes this server's rebalance status to stopped if it is still in progress.
     pub fn stop(&mut self) {
         if self.status == TaskStatus::InProgress {
-            (self.status, self.time_left_s) = (TaskStatus::Stopped, None);
+            self.status = TaskStatus::Stopped;
+            self.time_left_s = None;
         }
     }
 

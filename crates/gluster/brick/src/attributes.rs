@@ -33,7 +33,8 @@ pub enum TimeScope {
 pub fn iatt(gfid: Option<Gfid>, stat: &Stat, times: Option<&Times>) -> Iatt {
     let is_directory = FileType::from_raw_mode(stat.st_mode).is_dir();
     let nlink = stat.st_nlink as u32;
-    let (major, minor) = (rustix::fs::major(stat.st_rdev), rustix::fs::minor(stat.st_rdev));
+    let major = rustix::fs::major(stat.st_rdev);
+    let minor = rustix::fs::minor(stat.st_rdev);
     let own = Times {
         atime: stat.st_atime,
         mtime: stat.st_mtime,
@@ -124,6 +125,7 @@ pub fn touch(
 
 /// The times of a new inode: atime, mtime and ctime are all the given instant.
 pub fn times_at_creation(time: CallTime) -> Times {
-    let (s, nsec) = (time.s as i64, time.nsec);
+    let s = time.s as i64;
+    let nsec = time.nsec;
     Times { atime: s, mtime: s, ctime: s, atime_nsec: nsec, mtime_nsec: nsec, ctime_nsec: nsec }
 }

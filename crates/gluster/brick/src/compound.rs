@@ -50,7 +50,8 @@ impl CompoundCalls {
     }
 
     pub fn serve(&self, call: &Call<'_>, xid: u32, arguments: &[u8]) -> (Response, Option<CompoundError>) {
-        let (mut answer, mut parked) = (Response::default(), Vec::new());
+        let mut answer = Response::default();
+        let mut parked = Vec::new();
         let outcome = self.compound(call, xid, Reader::new(arguments), &mut answer, &mut parked);
         answer.unblocked.extend(self.pipeline.resume(parked));
         answer.upcalls.extend(self.leases.take_upcalls());
@@ -76,14 +77,17 @@ impl CompoundCalls {
             parked.extend(self.leases.return_leases(call.client.id, &compound.returned.0));
             Ok(())
         })?;
-        let (mut own, mut statement) = (Response::from(Vec::new()), Statement::default());
+        let mut own = Response::from(Vec::new());
+        let mut statement = Statement::default();
         if let Some(request) = &request {
             let started = Instant::now();
             let incoming = Incoming { call, xid, request, payload: from.rest(), is_compound: true };
             (own, statement) = self.pipeline.serve(&incoming);
             self.statistics.record(request, &own, started.elapsed());
         }
-        if let Some(page) = compound.survey.filter(|_| own.reply.is_some()) {
+        if let Some(page) = compound.survey
+            && own.reply.is_some()
+        {
             // A call cannot wait without a request.
             let request = &request.unwrap_or(Request::Stat(Stat { gfid: page.directory, ..Stat::default() }));
             let incoming = Incoming { call, xid, request, payload: &[], is_compound: true };
@@ -93,8 +97,8 @@ impl CompoundCalls {
         }
         answer.unblocked.append(&mut own.unblocked);
         answer.upcalls.append(&mut own.upcalls);
-        (answer.reply, answer.payload) =
-            (own.reply.map(|reply| statement.encode_with_reply(&reply)), own.payload);
+        answer.reply = own.reply.map(|reply| statement.encode_with_reply(&reply));
+        answer.payload = own.payload;
         Ok(())
     }
 

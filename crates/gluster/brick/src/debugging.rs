@@ -59,7 +59,8 @@ impl Debugging {
         let procedure = request.procedure();
         // A client forgets a descriptor whatever the reply, so the brick must close it.
         let is_exempt = matches!(procedure, Fop::Release | Fop::ReleaseDir);
-        if let Some(delays) = policy.delays.filter(|_| !is_exempt)
+        if let Some(delays) = policy.delays
+            && !is_exempt
             && delays.operations.contains(procedure)
             && is_drawn(delays.percent)
         {
@@ -111,7 +112,8 @@ impl Debugging {
 
     /// Formats the sections of a statedump.
     pub fn dump(&self, policy: &DebugPolicy, volume: &str) -> String {
-        let (state, mut text) = (self.state(), String::new());
+        let state = self.state();
+        let mut text = String::new();
         if policy.errors.is_some() {
             let State { eligible, faulted, .. } = *state;
             text += &format!(
@@ -130,7 +132,8 @@ impl Debugging {
 
 /// One line with a call's origin, subject and result. It never has file data or xattr values.
 fn describe(call: &Call<'_>, request: &Request<'_>, response: &Response) -> String {
-    let (operation, caller) = (OPERATIONS[request.procedure().operation()], call.caller);
+    let operation = OPERATIONS[request.procedure().operation()];
+    let caller = call.caller;
     let mut line = format!("{operation} client={} pid={} uid={}", call.client.id.0, caller.pid, caller.uid);
     let mut names = request.footprint().into_iter().flat_map(|reach| reach.names()).peekable();
     if names.peek().is_none()
@@ -220,7 +223,8 @@ mod tests {
         let delays = Some(DelayPolicy { operations: only("write"), percent: 100.0, duration });
         let policy = DebugPolicy { delays, ..DebugPolicy::default() };
         let Some(brick) = with("a_delayed_call_succeeds_late", policy) else { return };
-        let (file, started) = (brick.create("file"), Instant::now());
+        let file = brick.create("file");
+        let started = Instant::now();
         assert_eq!(brick.write(file, b"data"), Ok(4));
         assert!(started.elapsed() >= duration);
     }
@@ -235,7 +239,8 @@ mod tests {
         assert_eq!((brick.write(file, b"secret"), brick.truncate(file)), (Ok(6), Ok(0)));
         let dump = brick.statedump();
         let calls: Vec<&str> = dump.lines().filter_map(|line| line.strip_prefix("FOP=")).collect();
-        let (root, gfid) = (Uuid::from_u128(1), Uuid::from_bytes(file.gfid));
+        let root = Uuid::from_u128(1);
+        let gfid = Uuid::from_bytes(file.gfid);
         assert_eq!(
             calls,
             [

@@ -82,7 +82,8 @@ impl OpenInodesState {
         if !cfg!(debug_assertions) {
             return;
         }
-        let (inode, files) = (Uuid::from_bytes(file.gfid), self.by_gfid.get(&file.gfid));
+        let inode = Uuid::from_bytes(file.gfid);
+        let files = self.by_gfid.get(&file.gfid);
         let copies = files.into_iter().flatten().filter(|other| Arc::ptr_eq(other, file)).count();
         assert_eq!(copies, usize::from(is_open), "the index and a descriptor table disagree on {inode}");
         assert!(files.is_none_or(|files| !files.is_empty()), "{inode} is listed, but not open");
@@ -121,7 +122,8 @@ impl OpenInodes {
         if file.is_clients_file() {
             all.files.current += 1;
             if all.files.current > all.files.peak {
-                (all.files.peak, all.files.peak_at) = (all.files.current, SystemTime::now());
+                all.files.peak = all.files.current;
+                all.files.peak_at = SystemTime::now();
             }
         }
         all.check(file, true);

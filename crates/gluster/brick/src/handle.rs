@@ -278,7 +278,8 @@ impl HandleTree {
         name: &[u8],
         rename: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
-        let (root, prepared) = (&self.root.fd, prepared_handle(gfid));
+        let root = &self.root.fd;
+        let prepared = prepared_handle(gfid);
         root.symlink(prepared.as_bytes(), &brick::directory_target(parent, name))?;
         rename().and_then(|()| self.install_handle(gfid)).inspect_err(|_| {
             // Cleanup errors are ignored in favour of the original error.
@@ -287,7 +288,8 @@ impl HandleTree {
     }
 
     fn install_handle(&self, gfid: &Gfid) -> Result<()> {
-        let (root, prepared) = (&self.root.fd, prepared_handle(gfid));
+        let root = &self.root.fd;
+        let prepared = prepared_handle(gfid);
         self.make_handle(gfid, |handle| root.rename(prepared.as_bytes(), &**root, handle.as_bytes()))
     }
 
@@ -359,7 +361,8 @@ mod tests {
         let brick_dir = tempfile::tempdir().unwrap();
         let root = crate::disk::Local::root(brick_dir.path()).unwrap();
         std::fs::create_dir(brick_dir.path().join(brick::INTERNAL_DIR)).unwrap();
-        let (tree, gfid) = (HandleTree::new(root), [7; 16]);
+        let tree = HandleTree::new(root);
+        let gfid = [7; 16];
         let handle = brick_dir.path().join(brick::handle(&gfid));
         let number = || std::fs::symlink_metadata(&handle).unwrap().ino();
         tree.add_directory(&gfid, &ROOT, b"here").unwrap();

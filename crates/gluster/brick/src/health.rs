@@ -34,7 +34,8 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_healthy_but_one_that_loses_data_is_not() {
-        let (full, null) = (makedev(1, 7), makedev(1, 3));
+        let full = makedev(1, 7);
+        let null = makedev(1, 3);
         for (device, expected) in [(full, Ok(())), (null, Err(Errno::IO))] {
             let Some(brick) = TestBrick::new("a_full_disk_is_healthy", Policy::default()) else { return };
             let path = brick.path_of(".glusterfs/health_check");

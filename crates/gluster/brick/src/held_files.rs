@@ -68,7 +68,8 @@ mod tests {
         };
         let File { gfid, fd } = brick.create("file");
         let lock = |kind: LockKind| {
-            let (command, kind) = (LockCommand::Set as u32, kind as u32);
+            let command = LockCommand::Set as u32;
+            let kind = kind as u32;
             let range = LockRange { kind, ..LockRange::default() };
             let domain = lock_domain::HOLD_WRITES.as_bytes().into();
             brick.call(&Request::InodeLk(InodeLk {

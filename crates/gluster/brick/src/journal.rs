@@ -105,7 +105,8 @@ impl Journal {
 
     /// Follows the option. A journal that is switched off is removed, because it would be incomplete.
     pub fn switch(&self, is_on: bool) -> Result<()> {
-        let (mut segments, root) = (self.segments.lock(), &self.store.tree().root.fd);
+        let mut segments = self.segments.lock();
+        let root = &self.store.tree().root.fd;
         self.is_on.store(is_on, Ordering::Release);
         if !is_on {
             (*segments, *self.pending.lock()) = Default::default();

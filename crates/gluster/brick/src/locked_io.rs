@@ -40,7 +40,8 @@ impl LockedIo {
         if self.is_full() {
             return error_response(incoming.request, Errno::AGAIN);
         }
-        let (parked, mut waiting) = (incoming.parked(), self.waiting());
+        let parked = incoming.parked();
+        let mut waiting = self.waiting();
         waiting.bytes += size_of::<ParkedCall>() + parked.call.call.len();
         waiting.calls.push(parked);
         Response::default()

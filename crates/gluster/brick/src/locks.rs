@@ -192,7 +192,9 @@ impl Locks {
             pid: requested.pid,
             caller_pid: claim.pid,
         };
-        let (gfid, client, is_acquiring) = (claim.gfid, claim.owner.client, kind != LockKind::Unlock);
+        let gfid = claim.gfid;
+        let client = claim.owner.client;
+        let is_acquiring = kind != LockKind::Unlock;
         let mut domain = claim.domain.to_vec();
         if (requested.start, requested.length) == (METADATA_START, 0) && !domain.ends_with(METADATA) {
             domain.extend_from_slice(METADATA);
@@ -213,8 +215,9 @@ impl Locks {
         let command = EntryLockCommand::of(command).ok_or(Errno::INVAL)?;
         let name = (!name.is_empty()).then(|| name.to_vec());
         let lock = EntryLock { owner: claim.owner.clone(), name };
-        let (gfid, client, is_acquiring) =
-            (claim.gfid, claim.owner.client, command != EntryLockCommand::Unlock);
+        let gfid = claim.gfid;
+        let client = claim.owner.client;
+        let is_acquiring = command != EntryLockCommand::Unlock;
         self.with_inode(gfid, client, is_acquiring, |inode, _| {
             let queue = queue_of(&mut inode.entrylks, claim.domain);
             if is_acquiring {
@@ -234,12 +237,15 @@ impl Locks {
         preempts: bool,
         pending_reply: PendingReply,
     ) -> Result<(LockResult, Option<PosixLock>), Errno> {
-        let (gfid, fd, requested) = (request.gfid, request.fd, &request.range);
+        let gfid = request.gfid;
+        let fd = request.fd;
+        let requested = &request.range;
         let command = LockCommand::of(request.command).ok_or(Errno::INVAL)?;
         let is_mandatory = request.xdata.number(LOCK_MODE).is_some_and(|mode| mode & 1 != 0);
         let kind = LockKind::of(requested.kind).ok_or(Errno::INVAL)?;
         let range = Range::from_wire(requested).ok_or(Errno::INVAL)?;
-        let (client, is_acquiring) = (owner.client, kind != LockKind::Unlock);
+        let client = owner.client;
+        let is_acquiring = kind != LockKind::Unlock;
         let mount = self.table().mounts.get(&client).copied();
         let requested = PosixLock { owner, range, kind, pid: requested.pid, fd, mount, is_mandatory };
         if request.xdata.contains(RETAKE_LOCK) && self.table().expired.is_broken(&gfid, &requested) {

@@ -101,8 +101,8 @@ pub fn recover(root: &Fd) -> Result<Vec<(Gfid, Fd, ParkedLink)>> {
 fn remove(directory: &Fd, name: &[u8], levels: usize) -> Result<()> {
     match directory.unlink(name, AtFlags::empty()) {
         Err(Errno::ISDIR) => {
-            let (below, levels) =
-                (directory.open_directory(name)?, levels.checked_sub(1).ok_or(Errno::LOOP)?);
+            let below = directory.open_directory(name)?;
+            let levels = levels.checked_sub(1).ok_or(Errno::LOOP)?;
             below.names(|_| true, usize::MAX)?.iter().try_for_each(|name| remove(&below, name, levels))?;
             directory.unlink(name, AtFlags::REMOVEDIR)
         }

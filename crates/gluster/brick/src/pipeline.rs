@@ -55,7 +55,8 @@ impl Pipeline {
 
     /// Serves a request that has just arrived.
     pub fn serve(&self, incoming: &Incoming<'_>) -> (Response, Statement<'static>) {
-        let (policy, fresh) = (self.policy.get(), VolumeUsage::new());
+        let policy = self.policy.get();
+        let fresh = VolumeUsage::new();
         if !policy.debugging.is_on() {
             return self.serve_within_limits(&policy, incoming, &fresh);
         }

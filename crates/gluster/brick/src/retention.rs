@@ -108,7 +108,8 @@ impl Retention {
 
     /// Makes a file eligible if an application has closed it after creating or writing it.
     pub fn close_for_retention(&self, policy: &RetentionPolicy, file: &OpenFile) {
-        let (opener, object) = (file.opener(), file.object());
+        let opener = file.opener();
+        let object = file.object();
         if opener.pid < 0 || !opener.flags.intersects(O_CREAT | O_WRONLY | O_RDWR) {
             return;
         }
@@ -166,7 +167,8 @@ impl Retention {
             return Ok(None);
         }
         let _guard = self.store.lock_inode(&gfid);
-        let (now, Iatt { atime, mtime, .. }) = (now_s(), self.store.attributes(file, gfid)?);
+        let now = now_s();
+        let Iatt { atime, mtime, .. } = self.store.attributes(file, gfid)?;
         match State::read(file)? {
             None => {
                 let created: Option<i64> = text(file, CREATED)?.and_then(|text| text.parse().ok());
@@ -198,7 +200,8 @@ impl Retention {
             last_modification: Timespec { tv_sec: 0, tv_nsec: OMIT },
         })?;
         let Some(mut times) = self.store.times(file)? else { return Ok(()) };
-        (times.atime, times.atime_nsec) = (atime, 0);
+        times.atime = atime;
+        times.atime_nsec = 0;
         file.set_xattr(brick::MDATA, &brick::encode_mdata(&times), XattrFlags::empty())
     }
 
@@ -218,7 +221,9 @@ impl Retention {
             _ => return apply(valid),
         };
         let retained = State::read(file)?.filter(|state| state.is_retained());
-        if let Some(state) = retained.filter(|_| valid & ATIME != 0) {
+        if let Some(state) = retained
+            && valid & ATIME != 0
+        {
             if new.atime < if state.flags & ENTERPRISE == 0 { pre.mtime } else { pre.atime } {
                 return Err(Errno::ROFS);
             }

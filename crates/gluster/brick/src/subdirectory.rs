@@ -25,7 +25,8 @@ impl MountRoot {
     /// Replaces the root gfid in a request with that of the mounted subdirectory. Returns `None` if the
     /// client mounted the whole volume.
     pub(crate) fn translate_root<'a>(&self, request: &Request<'a>) -> Option<Request<'a>> {
-        let (root, mut request) = (self.0.get()?, request.clone());
+        let root = self.0.get()?;
+        let mut request = request.clone();
         gfids(&mut request).into_iter().filter(|gfid| **gfid == ROOT).for_each(|gfid| *gfid = *root);
         Some(request)
     }
@@ -40,7 +41,8 @@ impl MountRoot {
         if let Ok(attributes) = outcome.as_mut().map(|done| of(&mut done.body))
             && self.0.get() == Some(&attributes.gfid)
         {
-            (attributes.gfid, attributes.ino) = (ROOT, 1);
+            attributes.gfid = ROOT;
+            attributes.ino = 1;
         }
         outcome
     }

@@ -85,7 +85,8 @@ impl TestBrick {
 
     /// Creates a file in the root, or opens the existing one.
     pub fn create(&self, name: &str) -> File {
-        let (flags, xdata) = (O_CREAT | O_RDWR, gfid_xdata(Uuid::new_v4().as_bytes()));
+        let flags = O_CREAT | O_RDWR;
+        let xdata = gfid_xdata(Uuid::new_v4().as_bytes());
         let request =
             Create { parent: ROOT, flags, mode: 0o644, umask: 0, name: name.as_bytes().into(), xdata };
         let reply = self.send(&Request::Create(request), &[]).reply.unwrap();

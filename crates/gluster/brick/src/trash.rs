@@ -110,8 +110,8 @@ impl Trash {
 
     /// Repeats a [`Self::prepare_trash`] that a full disk has postponed.
     pub fn complete_setup(&self) {
-        if let Some(policy) =
-            self.policy.get().trash.as_ref().filter(|_| self.lacks_directories.load(Relaxed))
+        if let Some(policy) = self.policy.get().trash.as_ref()
+            && self.lacks_directories.load(Relaxed)
         {
             // Each file that cannot be kept is logged.
             let _ = self.prepare_trash(policy);
@@ -119,7 +119,8 @@ impl Trash {
     }
 
     fn place_directories(&self, policy: &TrashPolicy) -> Result<()> {
-        let (root, name) = (&self.store.tree().root, policy.directory.as_bytes());
+        let root = &self.store.tree().root;
+        let name = policy.directory.as_bytes();
         match self.store.tree().directory(&TRASH_GFID).and_then(|_| self.store.tree().location(&TRASH_GFID)) {
             Ok(Location { parent: ROOT, name: old }) if old == name => {}
             // A rename would replace an empty directory, whose handle would then be left behind.

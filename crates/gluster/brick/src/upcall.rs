@@ -85,7 +85,8 @@ impl UpcallRegistry {
 
     /// Returns the number of clients that are told to forget an evicted inode.
     fn record_access(&self, gfid: Gfid, client: ClientId, timeout: Duration) -> usize {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         if let Some(seen) = state.accesses.get_mut(&gfid) {
             seen.retain(|(other, accessed_at)| {
                 *other != client && now.duration_since(*accessed_at) < timeout
@@ -109,7 +110,8 @@ impl UpcallRegistry {
         timeout: Duration,
         upcall: impl Fn(ClientId) -> Upcall,
     ) -> usize {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         let Some(seen) = state.accesses.peek(&gfid) else { return 0 };
         let others = seen
             .iter()

@@ -47,7 +47,8 @@ impl Claims {
     pub async fn acquire(&self, range: Range<u64>, is_exclusive: bool) -> Claim {
         let (id, granted): (u64, Option<oneshot::Receiver<()>>) = {
             let queue = &mut self.0.lock();
-            let (id, at) = (queue.next_id, queue.entries.len());
+            let id = queue.next_id;
+            let at = queue.entries.len();
             queue.next_id += 1;
             queue.entries.push(Entry { id, range, is_exclusive, grant: None });
             let (grant, granted) = queue.is_blocked(at).then(oneshot::channel).unzip();

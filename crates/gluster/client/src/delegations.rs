@@ -64,7 +64,9 @@ impl Delegations {
         if self.has_write_delegation(&gfid) {
             return Ok(());
         }
-        let (request, root, payload) = (delegation_request(gfid), Caller::default(), Payload::default());
+        let request = delegation_request(gfid);
+        let root = Caller::default();
+        let payload = Payload::default();
         let call = |number: &usize| RawReply::receive(self.transport.call(*number, &root, &request, payload));
         join_all(self.numbers.iter().map(call)).await.into_iter().try_for_each(|reply| reply.map(drop))
     }

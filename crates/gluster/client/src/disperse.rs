@@ -278,7 +278,8 @@ impl DisperseSet {
 
     /// The set's section of a statedump, in the format of `ec_dump_private`.
     pub fn state(&self) -> TranslatorState {
-        let (bricks, up) = (self.numbers.len(), self.snapshot().still_connected());
+        let bricks = self.numbers.len();
+        let up = self.snapshot().still_connected();
         let mut state = TranslatorState::new("cluster/disperse", &self.name);
         state.add("up", u8::from(up.len() >= self.data_bricks()));
         state.add("nodes", bricks);
@@ -290,8 +291,8 @@ impl DisperseSet {
         if let Some(allowed) = self.options.read_mask {
             state.add("read-mask", self.mask(allowed));
         }
-        let ((running_max, queued_max), (running, queued)) =
-            (self.options.background_heals(), self.background.counts());
+        let (running_max, queued_max) = self.options.background_heals();
+        let (running, queued) = self.background.counts();
         state.add("background-heals", running_max);
         state.add("heal-wait-qlength", queued_max);
         state.add("healers", running);

@@ -196,7 +196,8 @@ impl FileSystem {
         size: u32,
     ) -> Result<ReadBytes> {
         self.gate.drain(handle.inode.gfid).await;
-        if let Some(quick_read) = self.quick_read.as_ref().filter(|_| handle.failure().is_none())
+        if let Some(quick_read) = self.quick_read.as_ref()
+            && handle.failure().is_none()
             && let Some(read) = quick_read.read(&handle.inode, offset, size).await
         {
             return Ok(read);

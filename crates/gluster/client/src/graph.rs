@@ -189,7 +189,8 @@ impl Graph {
 
     fn add(&mut self, named: Node<'_>) -> Result<(), Unsupported> {
         let node = named.effective()?;
-        let (name, alias) = (node.volume.name.clone(), named.volume.name.clone());
+        let name = node.volume.name.clone();
+        let alias = named.volume.name.clone();
         let mut subvolume = Subvolume { name, alias, ..Subvolume::default() };
         let is_dispersed = node.volume.kind == "cluster/disperse";
         let bricks = match &*node.volume.kind {

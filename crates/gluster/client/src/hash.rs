@@ -74,7 +74,9 @@ fn word(bytes: &[u8]) -> u32 {
 }
 
 fn mix(rounds: u32, key: &[u32; 4], state: &mut (u32, u32)) {
-    let (mut a, mut b, mut sum) = (state.0, state.1, 0_u32);
+    let mut a = state.0;
+    let mut b = state.1;
+    let mut sum = 0_u32;
     for _ in 0..rounds {
         sum = sum.wrapping_add(DELTA);
         let stir = |other: u32, one: u32, two: u32| {

@@ -33,7 +33,8 @@ impl HealQueue {
         heal: impl Fn(Gfid) -> Task + Send + 'static,
     ) {
         if self.0.lock().admit(gfid) {
-            let (inodes, mut next) = (Arc::clone(&self.0), Some(gfid));
+            let inodes = Arc::clone(&self.0);
+            let mut next = Some(gfid);
             transport.spawn(Box::pin(async move {
                 while let Some(gfid) = next {
                     heal(gfid).await;

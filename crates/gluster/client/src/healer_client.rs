@@ -46,7 +46,8 @@ const READDIR_BYTES: u32 = 128 << 10;
 pub type Dentry = (Gfid, Vec<u8>);
 
 pub fn rename_request<'a>(old: (Gfid, &'a [u8]), new: (Gfid, &'a [u8]), xdata: Dict<'a>) -> Request<'a> {
-    let (old_name, new_name) = (old.1.into(), new.1.into());
+    let old_name = old.1.into();
+    let new_name = new.1.into();
     Request::Rename(Rename { old_parent: old.0, new_parent: new.0, old_name, new_name, xdata })
 }
 
@@ -132,7 +133,8 @@ impl<E: Endpoint> HealerClient<E> {
     }
 
     pub async fn xattr(&self, gfid: Gfid, key: &str) -> Result<Vec<u8>> {
-        let (name_bytes, name) = (key.len() as u32, key.as_bytes().into());
+        let name_bytes = key.len() as u32;
+        let name = key.as_bytes().into();
         let request = GetXattr { gfid, name_bytes, name, ..GetXattr::default() };
         let answer = self.call(Request::GetXattr(request)).await?;
         let values = answer.body::<Values<'_>>()?.values;
@@ -181,7 +183,9 @@ impl<E: Endpoint> HealerClient<E> {
         gfid: Gfid,
         is_last_resort: impl Fn(&Dentry) -> bool,
     ) -> Option<Dentry> {
-        let (mut entry, mut fallback, mut reached) = (None, None, ROOT);
+        let mut entry = None;
+        let mut fallback = None;
+        let mut reached = ROOT;
         for name in path.strip_prefix(b"/")?.split(|byte| *byte == b'/') {
             // The paths of several hard links are joined by colons.
             let mut ends_path = name.ends_with(b":");
@@ -197,7 +201,8 @@ impl<E: Endpoint> HealerClient<E> {
                 if !is_last_resort(entry.as_ref()?) {
                     return entry;
                 }
-                (fallback, reached) = (entry.take(), ROOT);
+                fallback = entry.take();
+                reached = ROOT;
             } else if ends_path {
                 // A crash during a rename has left this path behind.
                 reached = ROOT;

@@ -22,7 +22,8 @@ fn end(range: &LockRange<'_>) -> u64 {
 
 /// The part of `lock` within `from..to`, if any.
 fn clip(lock: &LockRange<'static>, from: u64, to: u64) -> Option<LockRange<'static>> {
-    let (start, end) = (lock.start.max(from), end(lock).min(to));
+    let start = lock.start.max(from);
+    let end = end(lock).min(to);
     let length = || if end == u64::MAX { 0 } else { end - start };
     (start < end).then(|| LockRange { start, length: length(), ..lock.clone() })
 }

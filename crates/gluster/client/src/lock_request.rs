@@ -29,7 +29,8 @@ impl LockStep {
             Self::Wait(kind) => (LockCommand::SetWait as u32, kind as u32),
             Self::Unlock => (LockCommand::Set as u32, LockKind::Unlock as u32),
         };
-        let (domain, range) = (domain.into(), LockRange { kind, start, length, ..LockRange::default() });
+        let domain = domain.into();
+        let range = LockRange { kind, start, length, ..LockRange::default() };
         let Some(fd) = fd else {
             return Request::InodeLk(InodeLk { gfid, command, kind, range, domain, ..InodeLk::default() });
         };
@@ -43,8 +44,10 @@ impl LockStep {
             Self::Wait(_) => EntryLockCommand::Lock,
             Self::Unlock => EntryLockCommand::Unlock,
         } as u32;
-        let (kind, name_bytes) = (LockKind::Write as u32, (!name.is_empty()).into());
-        let (name, domain) = (name.into(), domain.into());
+        let kind = LockKind::Write as u32;
+        let name_bytes = (!name.is_empty()).into();
+        let name = name.into();
+        let domain = domain.into();
         Request::EntryLk(EntryLk { gfid, command, kind, name_bytes, name, domain, ..EntryLk::default() })
     }
 }

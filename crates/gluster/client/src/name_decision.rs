@@ -58,7 +58,8 @@ pub struct Place {
 
 impl Place {
     pub fn untraced() -> Self {
-        let (entry, standing) = (Dentry::default(), Standing::Untraced);
+        let entry = Dentry::default();
+        let standing = Standing::Untraced;
         Self { entry, standing, is_vouched: false, is_settled: true, changed: (0, 0) }
     }
 
@@ -173,7 +174,8 @@ impl Candidate {
     fn verdict(&self, may_defer: bool) -> Verdict {
         // No row covers a name that is held or untraced, because neither has lost a vote.
         let Some(row) = self.rows().next() else { return Verdict::Park };
-        let (gfid, name) = (uuid::Uuid::from_bytes(self.gfid), self.here.entry.1.escape_ascii());
+        let gfid = uuid::Uuid::from_bytes(self.gfid);
+        let name = self.here.entry.1.escape_ascii();
         tracing::debug!(%gfid, %name, case = row.name, "an inode has lost the vote on a name");
         let is_outranked = self.best_elsewhere().is_some_and(|other| other.rank() > self.here.rank());
         match row.verdict {
@@ -274,7 +276,8 @@ mod tests {
             };
             places(1, &[Void, Contested, Free]).flat_map(move |here| {
                 places(2, &[Void, Contested, Free, Untraced, Held]).map(move |other| {
-                    let (here, elsewhere) = (here.clone(), vec![other]);
+                    let here = here.clone();
+                    let elsewhere = vec![other];
                     Candidate { gfid: [9; 16], is_directory: false, life, is_partial, here, elsewhere }
                 })
             })
@@ -305,7 +308,8 @@ mod tests {
             it.life == Life::Alive && !it.is_partial && standings != [Void; 2] && standings[1] <= Free
         };
         for candidate in candidates().filter(is_open) {
-            let (here, elsewhere) = (candidate.elsewhere[0].clone(), vec![candidate.here.clone()]);
+            let here = candidate.elsewhere[0].clone();
+            let elsewhere = vec![candidate.here.clone()];
             let verdicts =
                 [candidate.verdict(true), Candidate { here, elsewhere, ..candidate }.verdict(true)];
             assert!(verdicts.contains(&Verdict::Keep) && verdicts.contains(&Verdict::Yield), "{verdicts:?}");
@@ -315,7 +319,8 @@ mod tests {
     #[test]
     fn a_name_in_use_goes_to_the_target_of_a_rename_if_that_can_be_restored() {
         for (is_directory, winner) in [(true, [7; 16]), (false, [8; 16])] {
-            let (here, elsewhere) = (place(1, Free, true, 0), vec![place(2, Held, true, 0)]);
+            let here = place(1, Free, true, 0);
+            let elsewhere = vec![place(2, Held, true, 0)];
             let renamed = Candidate {
                 gfid: [8; 16],
                 is_directory,

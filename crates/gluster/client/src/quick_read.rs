@@ -125,7 +125,8 @@ impl QuickRead {
             return;
         }
         let (sender, receiver) = oneshot::channel::<Arc<ReadBytes>>();
-        let (since, epoch) = (LogicalTime::now(), self.volume.transport().epoch());
+        let since = LogicalTime::now();
+        let epoch = self.volume.transport().epoch();
         let fetch = Fetch { since, epoch, subvolume: inode.subvolume(), contents: receiver.shared() };
         self.state().fetched.put(inode.gfid, fetch);
         let volume = Arc::clone(&self.volume);

@@ -40,7 +40,8 @@ impl RawReply {
     pub fn status(&self) -> Result<()> {
         let mut from = Reader::new(&self.record[self.results..]);
         let mut next = || i32::read(&mut from).map_err(|_| Errno::IO);
-        let (result, errno) = (next()?, next()?);
+        let result = next()?;
+        let errno = next()?;
         // Some operations return a positive count on success.
         if result < 0 { Err(Errno(errno)) } else { Ok(()) }
     }

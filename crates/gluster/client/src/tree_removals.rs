@@ -49,9 +49,11 @@ impl TreeRemovals {
     /// Records that the thread is about to remove a name from `parent`. Returns the top of the tree, once for each.
     pub fn note_removal(&mut self, thread: i32, now: Duration, parent: Gfid) -> Option<Gfid> {
         let descent = self.0.get_mut(&thread).filter(|it| now.abs_diff(it.active_at) <= PAUSE_MAX)?;
-        let (depth, is_deep) = (descent.path.iter().rposition(|it| *it == parent)?, descent.path.len() > 1);
+        let depth = descent.path.iter().rposition(|it| *it == parent)?;
+        let is_deep = descent.path.len() > 1;
         descent.path.truncate(depth + 1);
-        (descent.removals, descent.active_at) = (descent.removals.saturating_add(1), now);
+        descent.removals = descent.removals.saturating_add(1);
+        descent.active_at = now;
         let is_tree = is_deep || descent.removals >= FLAT_REMOVALS_MIN;
         (is_tree && !std::mem::replace(&mut descent.is_recognized, true)).then(|| descent.path[0])
     }
@@ -63,7 +65,9 @@ mod tests {
 
     /// Directories are numbered so that 12 is in 1. `l12` lists it, `r12` removes a name from it, and `w0` waits.
     fn recognized(steps: &str) -> Vec<u8> {
-        let (mut removals, mut now, mut tops) = (TreeRemovals::default(), Duration::ZERO, Vec::new());
+        let mut removals = TreeRemovals::default();
+        let mut now = Duration::ZERO;
+        let mut tops = Vec::new();
         for step in steps.split(' ') {
             let number: u8 = step[1..].parse().unwrap();
             match &step[..1] {

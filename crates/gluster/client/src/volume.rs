@@ -370,7 +370,8 @@ fn merge(into: &mut Iatt, other: &Iatt) {
 }
 
 pub(crate) fn as_directory(mut attributes: Iatt) -> Iatt {
-    (attributes.size, attributes.blocks) = (DIRECTORY_BYTES, DIRECTORY_BLOCKS);
+    attributes.size = DIRECTORY_BYTES;
+    attributes.blocks = DIRECTORY_BLOCKS;
     attributes
 }
 

@@ -146,7 +146,8 @@ impl WriteBehind {
     /// Requests a file's write delegation with a call of its own, if the bricks are likely to grant it.
     async fn request_delegation(&self, file: &Inode) {
         let (s, nsec) = self.layers.volume().transport().now();
-        let (now, subvolume) = (Duration::new(s, nsec), self.layers.subvolume(file));
+        let now = Duration::new(s, nsec);
+        let subvolume = self.layers.subvolume(file);
         if now >= *self.refused_until.lock()
             && self.admission.may_write_behind(&file.gfid)
             && subvolume.delegations().is_uncontended(&file.gfid)
@@ -165,7 +166,8 @@ impl WriteBehind {
         origin: Origin,
         decide: impl FnOnce(&Iatt) -> Option<Write<'a>>,
     ) -> Option<Iatt> {
-        let (gfid, delegations) = (inode.gfid, self.layers.delegations(inode));
+        let gfid = inode.gfid;
+        let delegations = self.layers.delegations(inode);
         let queues = &mut self.queues.lock();
         if !self.admission.may_write_behind(&gfid) {
             return None;
@@ -199,7 +201,8 @@ impl WriteBehind {
         let mut delay = None;
         loop {
             let due = self.with_queue(gfid, Queue::until_due).flatten();
-            if let Some((due, delay)) = due.zip(delay).filter(|_| overdue == 0)
+            if let Some((due, delay)) = due.zip(delay)
+                && overdue == 0
                 && let Either::Right(_) = select(due, self.layers.volume().transport().sleep(delay)).await
             {
                 overdue = self.with_queue(gfid, |queue| queue.len()).unwrap_or_default();

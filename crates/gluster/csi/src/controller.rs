@@ -79,7 +79,8 @@ pub fn widest_access_mode(servers: &Servers, id: &VolumeId) -> Result<Option<i32
 impl Controller {
     /// The client and the root of the volume that `id` is in.
     fn volume(&self, id: &VolumeId) -> Result<(Arc<VolumeClient>, Directory), Status> {
-        let (servers, volume) = (self.pools.servers(id.pool())?, id.whole_volume().to_string());
+        let servers = self.pools.servers(id.pool())?;
+        let volume = id.whole_volume().to_string();
         let connect = || Arc::new(VolumeClient::new(servers.hosts(), id.volume()));
         let client = Arc::clone(self.clients.lock().entry(volume.clone()).or_insert_with(connect));
         let root = client.root().map_err(|why| {

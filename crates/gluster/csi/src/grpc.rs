@@ -54,7 +54,8 @@ impl<In: Send + 'static, Out: Send + 'static> tower_service::Service<tonic::Requ
     }
 
     fn call(&mut self, request: tonic::Request<In>) -> Self::Future {
-        let (path, function) = (self.path, Arc::clone(&self.function));
+        let path = self.path;
+        let function = Arc::clone(&self.function);
         let call = tokio::task::spawn_blocking(move || {
             function(request.into_inner())
                 .inspect_err(|status| tracing::warn!(code = ?status.code(), "{path}: {}", status.message()))

@@ -101,7 +101,9 @@ fn repeat(name: &str, task: impl Fn() -> io::Result<()> + Send + 'static) -> io:
         let mut last = None;
         loop {
             let failure = task().err().map(|why| why.to_string());
-            if let Some(why) = failure.as_ref().filter(|_| failure != last) {
+            if let Some(why) = failure.as_ref()
+                && failure != last
+            {
                 tracing::error!("{why}");
             }
             last = failure;

@@ -291,11 +291,13 @@ pub fn read_volume(name: &str, info: &StoreFile, bricks: &[StoreFile]) -> Result
     }
     let find = |line: &str| {
         bricks.iter().find(|file| {
-            let (host, path) = (file.get("hostname").unwrap_or(""), file.get("path").unwrap_or(""));
+            let host = file.get("hostname").unwrap_or("");
+            let path = file.get("path").unwrap_or("");
             line == format!("{host}:{}", path_in_name(path))
         })
     };
-    let (mut found, mut leaving) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut leaving = Vec::new();
     for index in 0..number("count")? {
         let line = text(&format!("brick-{index}"))?;
         let file = find(&line)

@@ -2,7 +2,9 @@
 
 /// The powers of the generator x, twice over so that a sum of two logarithms needs no reduction.
 const POWERS: [u8; 510] = {
-    let (mut table, mut exponent, mut power): ([u8; 510], usize, u8) = ([0; 510], 0, 1);
+    let mut table: [u8; 510] = [0; 510];
+    let mut exponent: usize = 0;
+    let mut power: u8 = 1;
     while exponent < table.len() {
         table[exponent] = power;
         power = (power << 1) ^ if power & 0x80 == 0 { 0 } else { 0x1d };
@@ -13,7 +15,8 @@ const POWERS: [u8; 510] = {
 
 /// The inverse of [`POWERS`]. Zero has no logarithm.
 const LOGARITHMS: [u8; 256] = {
-    let (mut table, mut exponent): ([u8; 256], usize) = ([0; 256], 0);
+    let mut table: [u8; 256] = [0; 256];
+    let mut exponent: usize = 0;
     while exponent < 255 {
         table[POWERS[exponent] as usize] = exponent as u8;
         exponent += 1;

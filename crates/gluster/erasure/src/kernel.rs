@@ -102,7 +102,8 @@ macro_rules! lane {
 
             #[inline(always)]
             fn xor(self, other: Self) -> Self {
-                let ($a, $b): (Self, Self) = (self, other);
+                let $a: Self = self;
+                let $b: Self = other;
                 $xor
             }
         }

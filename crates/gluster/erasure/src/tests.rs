@@ -40,7 +40,8 @@ proptest! {
     #[test]
     fn a_fragment_is_the_value_of_the_stripes_polynomial((bricks, redundancy, stripes, survivors) in cases()) {
         let code = Code::new(bricks, redundancy, Instructions::SCALAR).unwrap();
-        let (stripe, brick) = (&stripes[..code.stripe_bytes()], survivors[0]);
+        let stripe = &stripes[..code.stripe_bytes()];
+        let brick = survivors[0];
         let fragment = code.encode(stripe, &[brick]).remove(0);
         for index in 0..CHUNK_BYTES {
             let horner = |sum, chunk| field::multiply(sum, brick as u8 + 1) ^ element(chunk, index);

@@ -149,6 +149,8 @@ pub fn decode_mdata(bytes: &[u8]) -> Result<Times, Malformed> {
         let nsec = u32::try_from(nsec).map_err(|_| malformed(format!("with {nsec} nanoseconds")))?;
         Ok((s, nsec))
     };
-    let ((ctime, ctime_nsec), (mtime, mtime_nsec), (atime, atime_nsec)) = (time()?, time()?, time()?);
+    let (ctime, ctime_nsec) = time()?;
+    let (mtime, mtime_nsec) = time()?;
+    let (atime, atime_nsec) = time()?;
     Ok(Times { atime, mtime, ctime, atime_nsec, mtime_nsec, ctime_nsec })
 }

@@ -101,7 +101,8 @@ impl Iatt {
     /// Converts `rdev` to the kernel's encoding (`new_encode_dev`). GlusterFS stores major and minor in 32
     /// bits each (`ia_makedev`).
     pub const fn device_number(&self) -> u32 {
-        let (major, minor) = ((self.rdev >> 32) as u32, self.rdev as u32);
+        let major = (self.rdev >> 32) as u32;
+        let minor = self.rdev as u32;
         minor & 0xff | major << 8 | (minor & !0xff) << 12
     }
 }

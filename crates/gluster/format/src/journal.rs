@@ -93,7 +93,8 @@ impl Record {
             Some(match tag {
                 b'G' => Ok(Self::Gap),
                 b'E' => {
-                    let (parent, [length]) = (take(&mut rest)?, take(&mut rest)?);
+                    let parent = take(&mut rest)?;
+                    let [length] = take(&mut rest)?;
                     Ok(Self::Entry(parent, rest.split_off(..usize::from(length))?.to_vec()))
                 }
                 b'A' => Ok(Self::Attributes(take(&mut rest)?)),

@@ -77,7 +77,8 @@ pub fn is_of_one_run(segments: &[Position], first: u64) -> bool {
 }
 
 pub fn read_part(path: &Path, offset: u64, size: u64) -> io::Result<Vec<u8>> {
-    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+    let mut file = File::open(path)?;
+    let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(offset))?;
     file.take(size).read_to_end(&mut bytes).map(|_| bytes)
 }

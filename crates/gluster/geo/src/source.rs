@@ -159,10 +159,8 @@ impl Source<'_> {
     }
 
     fn stored_cursor(&self) -> Option<Cursor> {
-        let (stored, mark) = (
-            read_cursor(&cursor_path(self.brick, self.session)),
-            self.mark("stime").filter(|_| self.is_taken_over),
-        );
+        let stored = read_cursor(&cursor_path(self.brick, self.session));
+        let mark = self.mark("stime").filter(|_| self.is_taken_over);
         match (stored, mark) {
             // GlusterFS has come further, after a hand-back.
             (Ok(cursor), Some(mark))
@@ -229,7 +227,8 @@ impl Source<'_> {
         let directory = self.brick.join(DIRECTORY);
         let cursors =
             sessions.iter().map(|id| read_cursor(&cursor_path(self.brick, *id)).map_or(0, |it| it.journal.0));
-        let (oldest, segments) = (cursors.min().unwrap_or(0), directory.list()?);
+        let oldest = cursors.min().unwrap_or(0);
+        let segments = directory.list()?;
         for (number, _) in segments.iter().rev().skip(1).filter(|(number, _)| *number < oldest) {
             // The brick may have removed it.
             let _ = fs::remove_file(directory.join(segment_name(*number)));
@@ -322,7 +321,8 @@ mod tests {
     #[test]
     fn records_come_once_and_whatever_is_lost_is_a_gap() {
         let brick = tempfile::tempdir().unwrap();
-        let (brick, many) = (brick.path(), Vec::from_iter((0..5000).map(|at| Record::Data([1; 16], at, at))));
+        let brick = brick.path();
+        let many = Vec::from_iter((0..5000).map(|at| Record::Data([1; 16], at, at)));
         write_segment(brick, 0, &[], b"");
         assert_eq!(drain(&source(brick)), [Record::Gap]);
         write_segment(brick, 1, &many, b"D123");
@@ -363,7 +363,8 @@ mod tests {
     fn damaged_files_are_read_to_their_end() {
         let id = Uuid::from_bytes([1; 16]);
         for seed in 0..150 {
-            let (brick, rng) = (tempfile::tempdir().unwrap(), &mut fastrand::Rng::with_seed(seed));
+            let brick = tempfile::tempdir().unwrap();
+            let rng = &mut fastrand::Rng::with_seed(seed);
             let (brick, changelog) = (brick.path(), brick.path().join(".glusterfs/changelogs/CHANGELOG"));
             write_segment(brick, 0, &[], b"");
             drain(&source(brick));
@@ -398,7 +399,8 @@ mod tests {
     #[test]
     fn the_changelog_that_glusterfs_is_writing_waits() {
         let brick = tempfile::tempdir().unwrap();
-        let (brick, id) = (brick.path(), Uuid::from_bytes([1; 16]));
+        let brick = brick.path();
+        let id = Uuid::from_bytes([1; 16]);
         let running = Source { runs_glusterfs: true, ..source(brick) };
         assert!(running.read(None, 1000).is_err(), "changes would be missed without a changelog");
         let header = "GlusterFS Changelog | version: v1.2 | encoding : 2\n";

@@ -25,7 +25,8 @@ struct Space {
 impl Survey {
     /// GlusterFS's messages for a secondary that could not take all that the primary can.
     pub fn shortages(&self) -> Vec<&'static str> {
-        let (primary, secondary) = (self.primary, self.secondary);
+        let primary = self.primary;
+        let secondary = self.secondary;
         let is_smaller = secondary.total_bytes < primary.total_bytes;
         let is_fuller = secondary.free_bytes < primary.free_bytes.saturating_sub(TOLERANCE_BYTES);
         let smaller =
@@ -44,7 +45,10 @@ async fn space(volume: &FileSystem) -> Result<Space, Errno> {
 }
 
 async fn is_empty(volume: &FileSystem) -> Result<bool, Errno> {
-    let (caller, mut count, mut is_empty, mut has_more) = (Caller::default(), 0, true, Ok(true));
+    let caller = Caller::default();
+    let mut count = 0;
+    let mut is_empty = true;
+    let mut has_more = Ok(true);
     let listing = volume.open_dir(volume.root(&caller).await?)?;
     while is_empty && has_more == Ok(true) {
         let read = volume.read_dir(&caller, &listing, count, |_, entry| {
@@ -62,7 +66,8 @@ impl Volumes<'_> {
     /// # Errors
     /// If a volume fails.
     pub async fn survey(self) -> Result<Survey, Errno> {
-        let (primary, secondary) = (space(self.primary).await?, space(self.secondary).await?);
+        let primary = space(self.primary).await?;
+        let secondary = space(self.secondary).await?;
         Ok(Survey { is_secondary_empty: is_empty(self.secondary).await?, primary, secondary })
     }
 }

@@ -24,7 +24,8 @@ pub async fn read(volume: &FileSystem) -> Result<Option<u64>, Errno> {
 }
 
 async fn write(volume: &FileSystem, since_s: Option<u64>) -> Result<(), Errno> {
-    let (caller, value) = (&Caller::default(), since_s.map(u64::to_be_bytes));
+    let caller = &Caller::default();
+    let value = since_s.map(u64::to_be_bytes);
     let root = volume.root(caller).await?;
     match volume.copy_xattr(caller, &root, XATTR, value.as_ref().map(|it| &it[..])).await {
         Err(Errno::NODATA) if since_s.is_none() => Ok(()),

@@ -29,7 +29,8 @@ impl<'a> Source<'a> {
     /// exists: the name of the snapshot's volfile, and the subdirectory in it.
     pub fn snapshot(&self) -> Option<(String, &'a str)> {
         let mut parts = self.subdirectory.splitn(3, '/');
-        let (snapshot, volume) = (parts.next()?, parts.next()?);
+        let snapshot = parts.next()?;
+        let volume = parts.next()?;
         (self.volume == "snaps" && !snapshot.is_empty() && !volume.is_empty())
             .then(|| (format!("snaps/{snapshot}/{volume}"), parts.next().unwrap_or_default()))
     }

@@ -168,7 +168,8 @@ impl BrickConnections {
     /// If a thread or descriptor cannot be created.
     pub fn new(name: &str) -> io::Result<Arc<Self>> {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let (context, process) = (uuid::Uuid::new_v4(), std::process::id());
+        let context = uuid::Uuid::new_v4();
+        let process = std::process::id();
         let links = Arc::new(Self {
             links: RwLock::default(),
             attaching: Mutex::default(),
@@ -232,7 +233,8 @@ impl BrickConnections {
 
     /// Sends a request to every connected brick as an application's, even if other calls are an internal client's.
     pub fn broadcast_as_application(&self, request: &Request<'_>) -> Vec<oneshot::Receiver<RawReply>> {
-        let (caller, purpose) = (Caller::default(), || CompoundPurpose::Request(request));
+        let caller = Caller::default();
+        let purpose = || CompoundPurpose::Request(request);
         self.open_connections().iter().map(|to| to.call(&caller, purpose(), Payload::default())).collect()
     }
 
@@ -273,7 +275,8 @@ impl BrickConnections {
     /// If a thread cannot be started or a socket option cannot be set.
     pub fn connect(self: &Arc<Self>, bricks: &[Volume]) -> io::Result<Connecting<'_>> {
         let mut numbers = Vec::with_capacity(bricks.len());
-        let (known, begun) = (self.all().len(), Instant::now());
+        let known = self.all().len();
+        let begun = Instant::now();
         for brick in bricks {
             let all = self.all();
             let is_known = |link: &Arc<BrickLink>| {

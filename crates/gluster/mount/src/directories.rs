@@ -54,7 +54,8 @@ fn build(volume: &str, volfile: &str) -> Result<Arc<Graph>, VolumeError> {
 }
 
 fn whole_root(graph: Arc<Graph>) -> Result<Directory, VolumeError> {
-    let (health, deadline) = (graph.volume.health(), Instant::now() + RECONNECT_TIMEOUT);
+    let health = graph.volume.health();
+    let deadline = Instant::now() + RECONNECT_TIMEOUT;
     while !health.unavailable_subvolumes().is_empty() && Instant::now() < deadline {
         std::thread::sleep(RECONNECT_POLL);
     }

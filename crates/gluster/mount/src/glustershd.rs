@@ -92,7 +92,8 @@ fn serve(arguments: &Arguments) -> Result<(), DaemonError> {
     }
     log.start().map_err(DaemonError::Log)?;
     let mut signals = Signals::new([SIGUSR1]).map_err(DaemonError::Signals)?;
-    let (host, port) = (&arguments.volfile_server, arguments.volfile_server_port);
+    let host = &arguments.volfile_server;
+    let port = arguments.volfile_server_port;
     let volumes = Volumes::new((host.to_owned(), port), arguments.server_id, arguments.all_volumes);
     let mut instance = String::new();
     if let Some(path) = &arguments.volfile {

@@ -268,7 +268,8 @@ impl Handler {
             Box::pin(self.await_commit()).await;
         }
         self.own_writes.request_begins(&request);
-        let (mut admission, pending) = (self.gate.admit().await, PendingReply::new());
+        let mut admission = self.gate.admit().await;
+        let pending = PendingReply::new();
         let mut outcome = match request.operation {
             Operation::Read(&read) => {
                 return Box::pin(self.read(call, &read, &pending, &mut admission)).await;
@@ -386,7 +387,8 @@ impl Handler {
                 Ok(Answer::Bytes(volume.read_link(caller, &inode).await.map_err(to_fuse_errno)?))
             }
             Operation::Mknod(args, name) => {
-                let (mode, dev) = ((args.mode, args.umask), u64::from(args.rdev));
+                let mode = (args.mode, args.umask);
+                let dev = u64::from(args.rdev);
                 made(volume.mknod(caller, &inode, name.as_bytes(), dev, mode).await.map_err(to_fuse_errno)?)
             }
             Operation::Mkdir(args, name) => {
@@ -394,7 +396,8 @@ impl Handler {
                 made(volume.mkdir(caller, &inode, name.as_bytes(), mode).await.map_err(to_fuse_errno)?)
             }
             Operation::Symlink { name, target } => {
-                let (name, target) = (name.as_bytes(), target.as_bytes());
+                let name = name.as_bytes();
+                let target = target.as_bytes();
                 made(volume.symlink(caller, &inode, name, target, 0).await.map_err(to_fuse_errno)?)
             }
             Operation::Link { old_node, name } => {
@@ -410,7 +413,8 @@ impl Handler {
                     return Err(Errno::INVAL);
                 }
                 let to = self.inode(volume, new_dir).await?;
-                let (old, new) = ((&*inode, name.as_bytes()), (&*to, new_name.as_bytes()));
+                let old = (&*inode, name.as_bytes());
+                let new = (&*to, new_name.as_bytes());
                 done(volume.rename(caller, old, new).await)
             }
             Operation::Create(args, name) => {

@@ -48,7 +48,8 @@ fn tag(request: Unique) -> [u8; TAG_BYTES] {
     };
     // The first two bytes select one of a brick's 65,536 handle directories. A run of inodes shares one, so
     // it is created, read and written once. Over many runs all are used evenly.
-    let ([a, b, ..], [c, d, e, f, ..]) = (mix(request.number() / RUN), mix(request.number()));
+    let [a, b, ..] = mix(request.number() / RUN);
+    let [c, d, e, f, ..] = mix(request.number());
     [a, b, c, d, e, f]
 }
 

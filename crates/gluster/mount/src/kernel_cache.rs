@@ -228,7 +228,8 @@ impl KernelCache {
         self: &Arc<Self>,
         notify: impl FnOnce(&Notifier<Arc<Device>>) + Send + 'static,
     ) -> oneshot::Receiver<()> {
-        let (kernel, (notified, completion)) = (Arc::clone(self), oneshot::channel());
+        let kernel = Arc::clone(self);
+        let (notified, completion) = oneshot::channel();
         // A second thread waits for the result, because a notifying thread has no descriptor with which to
         // wake the reactor.
         run_in(&self.waiters, move || {
@@ -311,7 +312,8 @@ impl KernelCache {
         if work.entries.is_empty() && work.pages.is_empty() {
             return then(&inodes);
         }
-        let (kernel, work) = (Arc::clone(self), Arc::new(work));
+        let kernel = Arc::clone(self);
+        let work = Arc::new(work);
         run_in(&self.waiters, move || {
             if kernel.complete(Arc::clone(&work)) || inodes.len() < 2 {
                 return then(&inodes);

@@ -43,7 +43,8 @@ pub struct LocalBricks {
 
 /// Splits a graph into the client's translators and those of each brick.
 fn split(translators: Vec<Translator>, port: u16, password: &str) -> (Vec<Translator>, Vec<Vec<Translator>>) {
-    let (mut client, mut bricks) = (Vec::new(), Vec::new());
+    let mut client = Vec::new();
+    let mut bricks = Vec::new();
     for translator in translators {
         let is_above = |brick: &&mut Vec<Translator>| {
             let top = brick.last().map(|top| &top.name);
@@ -109,7 +110,8 @@ impl LocalBricks {
         }
         let errors = this.directory.join("errors");
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(std::fs::File::create(&errors)?);
-        let (process, started) = (this.process.insert(command.spawn()?), Instant::now());
+        let process = this.process.insert(command.spawn()?);
+        let started = Instant::now();
         while TcpStream::connect(address).is_err() {
             if process.try_wait()?.is_some() || started.elapsed() > START_TIMEOUT {
                 let why = std::fs::read_to_string(&errors)?;

@@ -105,7 +105,8 @@ impl Nodes {
 
     /// Registers the mount's root, which is looked up at its first use.
     pub fn register_root(&self, gfid: &Gfid) {
-        let (all, (high, low)) = (&mut *self.all.lock(), Uuid::from_bytes(*gfid).as_u64_pair());
+        let all = &mut *self.all.lock();
+        let (high, low) = Uuid::from_bytes(*gfid).as_u64_pair();
         all.objects.insert(ROOT_ID, (all.records.insert([ROOT_ID, high, low, 1]), None));
     }
 
@@ -117,7 +118,8 @@ impl Nodes {
     /// Registers an inode and increments its lookup count. Returns its node ID.
     pub fn register(&self, inode: Arc<Inode>) -> u64 {
         let mut all = self.all.lock();
-        let (node, (high, low)) = (all.id(&inode.gfid), Uuid::from_bytes(inode.gfid).as_u64_pair());
+        let node = all.id(&inode.gfid);
+        let (high, low) = Uuid::from_bytes(inode.gfid).as_u64_pair();
         let slot = all.put([node, high, low, 0], inode);
         let lookups = all.records.get(slot)[LOOKUPS];
         all.records.set(slot, LOOKUPS, lookups + 1);

@@ -182,7 +182,8 @@ impl Reactor {
     }
 
     fn run(self: &Arc<Self>) {
-        let (mut tasks, mut events) = (FuturesUnordered::new(), Vec::with_capacity(64));
+        let mut tasks = FuturesUnordered::new();
+        let mut events = Vec::with_capacity(64);
         let waker = Waker::from(Arc::clone(self));
         let [mut spins_from, mut turn_began] = [Instant::now(); 2];
         let mut load = Load::new(turn_began);

@@ -114,7 +114,8 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<TaskStatus, Daemo
         observe::serve(Program::GlusterRebalance, name, move || vec![observed.lock().clone()]);
     std::thread::scope(|scope| {
         let (sender, receiver) = channel();
-        let (plan, progress) = (&plan, &progress);
+        let plan = &plan;
+        let progress = &progress;
         scope.spawn(move || sender.send(run_with_retries(&volume, plan, progress)));
         loop {
             let ended = receiver.recv_timeout(REPORT_PERIOD);
@@ -133,7 +134,8 @@ fn run(arguments: &Arguments, state: &mut NodeState) -> Result<TaskStatus, Daemo
 /// The rebalance's completed fraction, rate and remaining time, for `lockstep status`. File counts are not
 /// included: `glusterd` reports them, and still has them after this process exits.
 fn status_progress(state: &NodeState, progress: &RebalanceProgress) -> Progress {
-    let (done, total) = (progress.work_done.load(Relaxed), progress.work_total.load(Relaxed));
+    let done = progress.work_done.load(Relaxed);
+    let total = progress.work_total.load(Relaxed);
     Progress {
         activity: "rebalance".to_owned(),
         ratio: done.min(total) as f64 / total.max(1) as f64,
@@ -147,7 +149,8 @@ fn run_with_retries(
     plan: &RebalancePlan,
     progress: &RebalanceProgress,
 ) -> Result<TaskStatus, DaemonError> {
-    let (mut attempts, mut logged) = (0, None);
+    let mut attempts = 0;
+    let mut logged = None;
     loop {
         let errno = match block_on(volume.rebalance(plan, progress)) {
             Ok(()) => return Ok(TaskStatus::Completed),
@@ -179,7 +182,8 @@ struct Meter {
 
 impl Meter {
     fn read(&mut self, progress: &RebalanceProgress) -> NodeState {
-        let (done, total) = (progress.work_done.load(Relaxed), progress.work_total.load(Relaxed));
+        let done = progress.work_done.load(Relaxed);
+        let total = progress.work_total.load(Relaxed);
         self.first_work = self
             .first_work
             .filter(|(_, first)| *first <= done)

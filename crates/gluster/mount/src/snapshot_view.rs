@@ -78,7 +78,8 @@ impl SnapshotView {
     }
 
     fn register(&self, node: Node) -> Result<u64, Errno> {
-        let (id, mut nodes) = (node.id(), self.nodes.lock());
+        let id = node.id();
+        let mut nodes = self.nodes.lock();
         let (known, count) = nodes.entry(id).or_insert_with(|| (node.clone(), 0));
         if *known != node {
             return Err(Errno::IO);

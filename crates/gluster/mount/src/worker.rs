@@ -94,7 +94,8 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
         }
     };
     let handler = Handler::new(&connections, volume, root, request, &server, &mut store);
-    let (handler, store) = (Arc::new(handler.map_err(DaemonError::Supervisor)?), Arc::new(store));
+    let handler = Arc::new(handler.map_err(DaemonError::Supervisor)?);
+    let store = Arc::new(store);
     store.save_session(&server).map_err(DaemonError::Supervisor)?;
     if store.is_successor {
         block_on(handler.take_over(inherited));
@@ -119,7 +120,8 @@ pub fn serve(request: &MountRequest) -> Result<(), DaemonError> {
     if !request.servers.is_empty() {
         std::thread::spawn(move || follower.follow(held_text.unwrap_or(text)));
     }
-    let (directory, observed) = (request.directory.clone(), Arc::clone(&handler));
+    let directory = request.directory.clone();
+    let observed = Arc::clone(&handler);
     std::thread::spawn(move || handle_signals(signals, &directory, &store, &observed));
     let served = crate::requests::serve(server, Arc::clone(&handler), background, &connections.reactor)
         .map_err(DaemonError::Fuse);
@@ -141,8 +143,9 @@ fn register_status(
     let resolved = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
     let directory = resolved(&request.directory).unwrap_or_else(|| request.directory.clone());
     let instance = directory.to_string_lossy().into_owned();
-    let (handler, connections, source) =
-        (Arc::clone(handler), Arc::clone(connections), request.source.clone());
+    let handler = Arc::clone(handler);
+    let connections = Arc::clone(connections);
+    let source = request.source.clone();
     let mistakes = request.mistakes.clone();
     let report = move || {
         let mut subject = connections.describe(handler.traffic.subject(&directory, "glusterfs", &source));

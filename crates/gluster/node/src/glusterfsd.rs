@@ -198,7 +198,8 @@ fn serve(arguments: &Arguments) -> anyhow::Result<()> {
 
 /// Closes standard error if it is the log file. It cannot be reopened, and would keep a rotated log on the disk.
 fn release_log(log: &Path) -> std::io::Result<()> {
-    let (log, errors) = (rustix::fs::stat(log)?, rustix::fs::fstat(std::io::stderr())?);
+    let log = rustix::fs::stat(log)?;
+    let errors = rustix::fs::fstat(std::io::stderr())?;
     if (log.st_dev, log.st_ino) == (errors.st_dev, errors.st_ino) {
         rustix::stdio::dup2_stderr(std::fs::File::options().write(true).open("/dev/null")?)?;
     }

@@ -264,7 +264,8 @@ impl<S> Connection<S> {
             return records.for_each(|parts| self.send(&parts.each_ref().map(Vec::as_slice)));
         }
         let mut outbox = self.outbox.lock();
-        let (was_empty, before) = (outbox.is_empty(), outbox.len());
+        let was_empty = outbox.is_empty();
+        let before = outbox.len();
         records.for_each(|parts| outbox.queue(&parts.each_ref().map(Vec::as_slice)));
         self.sent.fetch_add((outbox.len() - before) as u64, Ordering::Relaxed);
         if was_empty && outbox.flush(&self.socket).is_err() {

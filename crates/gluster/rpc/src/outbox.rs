@@ -192,11 +192,13 @@ mod tests {
 
     #[test]
     fn records_arrive_whole_and_in_order_however_they_are_queued() {
-        let ((socket, far), mut outbox) = (connect(), Outbox::default());
-        let (mut expected, mut received) = (Vec::new(), Vec::new());
+        let (socket, far) = connect();
+        let mut outbox = Outbox::default();
+        let mut expected = Vec::new();
+        let mut received = Vec::new();
         for number in 0..420 {
-            let (header, payload) =
-                ([number as u8; 9], vec![!number as u8; [0, 1, 70_000, 300, 250_000][number % 5]]);
+            let header = [number as u8; 9];
+            let payload = vec![!number as u8; [0, 1, 70_000, 300, 250_000][number % 5]];
             expected.extend([&mark(&[&header, &payload])[..], &header, &payload].concat());
             match number % 4 {
                 0 => outbox.queue(&[&header, &payload]),
@@ -222,7 +224,8 @@ mod tests {
 
     #[test]
     fn a_shared_payload_is_referenced_until_it_is_sent() {
-        let ((socket, _far), mut outbox) = (connect(), Outbox::default());
+        let (socket, _far) = connect();
+        let mut outbox = Outbox::default();
         let payload = Bytes::from(vec![7; 100]);
         outbox.queue_shared(b"header", payload.clone());
         assert_eq!((outbox.len(), payload.is_unique()), (110, false));

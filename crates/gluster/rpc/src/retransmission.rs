@@ -18,7 +18,8 @@ const RTO_MAX_MS: libc::c_int = 2000;
 /// # Errors
 /// If the socket is not a TCP socket.
 pub fn limit_backoff(socket: &impl AsFd, timeout: Duration) -> io::Result<bool> {
-    let (fd, value) = (socket.as_fd().as_raw_fd(), RTO_MAX_MS);
+    let fd = socket.as_fd().as_raw_fd();
+    let value = RTO_MAX_MS;
     let bytes = size_of_val(&value) as libc::socklen_t;
     // SAFETY: the descriptor is borrowed, and the kernel reads `bytes` of `value`.
     if unsafe { libc::setsockopt(fd, libc::IPPROTO_TCP, RTO_MAX_OPTION, (&raw const value).cast(), bytes) }

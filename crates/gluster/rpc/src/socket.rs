@@ -146,7 +146,8 @@ impl Socket {
         let Some(session) = self.session.get() else {
             return Ok((unless_full(wire.write_vectored(&parts.map(IoSlice::new)))?.unwrap_or(0), false));
         };
-        let (mut rest, mut taken): ([&[u8]; N], usize) = (parts, 0);
+        let mut rest: [&[u8]; N] = parts;
+        let mut taken: usize = 0;
         loop {
             // Locking for each batch lets the receiving thread take turns.
             let mut session = session.lock();
@@ -156,7 +157,8 @@ impl Socket {
             let mut room = TLS_BATCH_BYTES;
             let batch = rest.each_mut().map(|part| {
                 let (now, later) = part.split_at(part.len().min(room));
-                (*part, room) = (later, room - now.len());
+                *part = later;
+                room -= now.len();
                 IoSlice::new(now)
             });
             if room == TLS_BATCH_BYTES {

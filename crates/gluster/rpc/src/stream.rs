@@ -109,7 +109,9 @@ mod tests {
     fn records_are_reassembled_from_any_chunk_size() {
         let stream = [&[0, 0, 0, 3][..], b"abc", &[0x80, 0, 0, 2], b"de", &[0x80, 0, 0, 1], b"f"].concat();
         for size in 1..=stream.len() {
-            let (mut inbox, mut spare, mut records) = (Inbox::default(), b"old".to_vec(), Vec::new());
+            let mut inbox = Inbox::default();
+            let mut spare = b"old".to_vec();
+            let mut records = Vec::new();
             for piece in stream.chunks(size) {
                 inbox.bytes.extend_from_slice(piece);
                 while let Some(record) = inbox.take_record(&mut spare).expect("records") {

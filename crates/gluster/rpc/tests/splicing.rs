@@ -25,7 +25,8 @@ impl Service for Splicing {
 
     fn call(&self, connection: &Arc<Connection<()>>, call: &Call<'_>, _: Reader<'_>) -> Outcome {
         connection.identify();
-        let ((pipe, mut writer), data) = (std::io::pipe().unwrap(), data(call.xid));
+        let (pipe, mut writer) = std::io::pipe().unwrap();
+        let data = data(call.xid);
         writer.write_all(&data).unwrap();
         Outcome::Spliced(b"head".to_vec(), pipe, data.len())
     }

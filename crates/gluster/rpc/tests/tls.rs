@@ -113,7 +113,8 @@ fn records_of_every_size_arrive_whole_through_full_sockets() {
         Call { xid: xid as u32, procedure: PROCEDURE, caller: None }.write(&mut header);
         outbox.send(&socket, &[&header, &payload(xid)]).unwrap();
     }
-    let (mut next, start) = (0, Instant::now());
+    let mut next = 0;
+    let start = Instant::now();
     while next < sizes.len() {
         assert!(start.elapsed() < Duration::from_secs(60), "reply {next} is missing");
         if !outbox.is_empty() {

@@ -77,7 +77,8 @@ pub fn parse_replica_options<'a>(
 ) -> Result<(ReplicaOptions, &'a [&'a str]), Failure> {
     const MIXED: &str = "replicated-dispersed volume is not supported";
     let refused = |text: &str| Err(Failure::Usage(text.to_owned()));
-    let (mut copies, mut has_transport) = (ReplicaOptions::default(), false);
+    let mut copies = ReplicaOptions::default();
+    let mut has_transport = false;
     loop {
         match words {
             ["replica", ..] if copies.disperse.is_some() => return refused(MIXED),
@@ -89,7 +90,8 @@ pub fn parse_replica_options<'a>(
                 if count < 2 {
                     return refused("replica count should be greater than 1");
                 }
-                (copies.replicas, words) = (Some(count), rest);
+                copies.replicas = Some(count);
+                words = rest;
                 if let ["arbiter", arbiters, rest @ ..] = words {
                     if *arbiters != "1" || count > 3 {
                         return refused(
@@ -97,7 +99,9 @@ pub fn parse_replica_options<'a>(
                              replica will be the arbiter",
                         );
                     }
-                    (copies.replicas, copies.has_arbiter, words) = (Some(3), true, rest);
+                    copies.replicas = Some(3);
+                    copies.has_arbiter = true;
+                    words = rest;
                 } else if let ["thin-arbiter", arbiters, rest @ ..] = words {
                     if *arbiters != "1" || count != 2 {
                         return refused(
@@ -105,7 +109,8 @@ pub fn parse_replica_options<'a>(
                              brick of the replica will be the thin-arbiter brick",
                         );
                     }
-                    (copies.has_thin_arbiter, words) = (true, rest);
+                    copies.has_thin_arbiter = true;
+                    words = rest;
                 }
             }
             ["transport", kind, rest @ ..] => {
@@ -118,7 +123,8 @@ pub fn parse_replica_options<'a>(
                 if !kind.eq_ignore_ascii_case("tcp") {
                     return refused("");
                 }
-                (has_transport, words) = (true, rest);
+                has_transport = true;
+                words = rest;
             }
             ["arbiter", ..] => return refused("arbiter option must be preceded by replica option."),
             [keyword @ ("disperse" | "disperse-data" | "redundancy"), rest @ ..] => {

@@ -113,7 +113,8 @@ fn create(
     if !matches!(words, [] | ["push-pem" | "no-verify"]) {
         return Err(usage_error());
     }
-    let (pushes_keys, verifies) = (words == ["push-pem"], words != ["no-verify"]);
+    let pushes_keys = words == ["push-pem"];
+    let verifies = words != ["no-verify"];
     if force || !verifies {
         gluster.confirm(&format!(
             "{secondary} will be made equal to the primary. Files and versions that only it has will move to \

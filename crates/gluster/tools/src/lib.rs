@@ -149,7 +149,8 @@ fn get_state(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
         Some((&"detail", rest)) if rest.len() % 2 == 0 => (rest, true),
         _ => (words, false),
     };
-    let (mut directory, mut file) = (None, None);
+    let mut directory = None;
+    let mut file = None;
     for pair in words.chunks(2) {
         match pair {
             ["odir", path] => directory = Some((*path).to_owned()),

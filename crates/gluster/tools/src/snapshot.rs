@@ -240,8 +240,8 @@ fn delete(gluster: &Cli, words: &[&str]) -> Result<Output, Stop> {
             );
         }
     }
-    let (count, all_of_them) =
-        (doomed.len(), "snapshot(s).\nDo you still want to continue and delete them? ");
+    let count = doomed.len();
+    let all_of_them = "snapshot(s).\nDo you still want to continue and delete them? ";
     match selection {
         _ if doomed.is_empty() => {}
         Selection::All => gluster.confirm(&format!("System contains {count} {all_of_them}"))?,

@@ -18,7 +18,8 @@ const SIZES_PER_LINE: usize = 3;
 const RULE: &str = "------------------------------------------------------------------------------";
 
 fn count(volume: &Volume) -> String {
-    let (bricks, sets) = (volume.bricks.len(), volume.subvolume_count());
+    let bricks = volume.bricks.len();
+    let sets = volume.subvolume_count();
     let (size, extra) = match volume.geometry {
         Geometry::Replicated { replicas: ..=1, .. } => return bricks.to_string(),
         Geometry::Replicated { replicas, has_arbiter: false } => {
@@ -175,7 +176,8 @@ pub fn detail(name: &str, processes: &[ProcessStatus]) -> String {
     let mut text = format!("Status of volume: {name}\n");
     for status in processes.iter().filter(|status| matches!(status.role, ProcessRole::Brick(_))) {
         let disk = status.disk.clone().unwrap_or_default();
-        let (is_online, known) = (status.pid.is_some(), status.disk.is_some());
+        let is_online = status.pid.is_some();
+        let known = status.disk.is_some();
         let or_none = |is_known: bool, value: String| if is_known { value } else { "N/A".to_owned() };
         let rows = [
             ("Brick", process(status)),

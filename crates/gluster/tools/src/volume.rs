@@ -336,7 +336,9 @@ fn execute_on_brick(gluster: &Cli, request: &Request, command: &str, what: &str)
 
 fn replace_brick(gluster: &Cli, name: &str, old: &str, new: &str, rest: &[&str]) -> Result<String, Failure> {
     let [verb, force] = rest else { return Err(usage_error()) };
-    let (volume, old, new) = (name.to_owned(), bricks::require_brick(old)?, bricks::require_brick(new)?);
+    let volume = name.to_owned();
+    let old = bricks::require_brick(old)?;
+    let new = bricks::require_brick(new)?;
     if [*verb, *force] != ["commit", "force"] {
         return Err(Failure::Usage(format!(
             "Invalid option '{verb}' '{force}' for replace-brick. Please enter valid replace-brick command"

@@ -125,7 +125,8 @@ fn volume_info(volume: &Volume, snapshots: usize) -> Node {
     let (disperse_count, redundancy_count) = volume.geometry.disperse_counts();
     // libxml2 writes mixed content on one line.
     let brick = |(index, brick): (usize, &gluster_api::Brick)| {
-        let (id, name) = (brick.server, escaped(&brick.to_string()));
+        let id = brick.server;
+        let name = escaped(&brick.to_string());
         let is_arbiter = u8::from(volume.is_arbiter(index));
         Node::Line(format!(
             "<brick uuid=\"{id}\">{name}<name>{name}</name><hostUuid>{id}</hostUuid><isArbiter>{is_arbiter}</isArbiter></brick>"

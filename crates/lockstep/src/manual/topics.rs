@@ -115,10 +115,8 @@ fn agents(page: &mut Page) {
             let Some(description) = node.children().find(|child| child.has_tag_name("longdesc")) else {
                 continue;
             };
-            let (name, text) = (
-                node.attribute("name").unwrap_or_default(),
-                sentence(description.text().unwrap_or_default()),
-            );
+            let name = node.attribute("name").unwrap_or_default();
+            let text = sentence(description.text().unwrap_or_default());
             if node.has_tag_name("parameter") {
                 page.define(
                     name,

@@ -53,7 +53,8 @@ impl Runner {
         bytes_max: usize,
     ) -> io::Result<ExitStatus> {
         let deadline = Instant::now() + self.timeout;
-        let (mut buffer, mut is_open) = (vec![0; 1 << 16], true);
+        let mut buffer = vec![0; 1 << 16];
+        let mut is_open = true;
         while Instant::now() < deadline {
             self.check()?;
             if !is_open && let Some(status) = child.try_wait()? {

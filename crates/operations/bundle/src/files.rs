@@ -78,7 +78,8 @@ fn read(path: &Path, relative: &Path) -> io::Result<Item> {
     if excess > 0 && !is_log {
         return Ok(Item { failed: true, ..left_out("too large") });
     }
-    let (mut file, mut bytes) = (File::open(path)?, Vec::new());
+    let mut file = File::open(path)?;
+    let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(excess))?;
     file.take(ITEM_BYTES_MAX as u64).read_to_end(&mut bytes)?;
     Ok(if is_log { log(&bytes, excess > 0) } else { configuration(relative, bytes) })

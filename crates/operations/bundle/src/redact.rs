@@ -134,7 +134,8 @@ fn spellings(value: &str) -> Vec<String> {
 
 fn key_spellings(key: &[u8]) -> Vec<String> {
     let hex: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
-    let (base64, list) = (BASE64_STANDARD_NO_PAD.encode(key), format!("{key:?}"));
+    let base64 = BASE64_STANDARD_NO_PAD.encode(key);
+    let list = format!("{key:?}");
     // As base64(1) wraps it.
     let mut all: Vec<String> =
         base64.as_bytes().chunks(76).map(|line| String::from_utf8_lossy(line).into()).collect();
@@ -151,7 +152,8 @@ impl Redactor {
     /// Gathers the secrets in all collected files and command outputs, so that they can be removed wherever
     /// they occur. If there are too many, it fails rather than miss some.
     pub fn learn(items: &[Item]) -> anyhow::Result<Self> {
-        let (mut learned, mut total_bytes) = (BTreeSet::new(), 0);
+        let mut learned = BTreeSet::new();
+        let mut total_bytes = 0;
         for item in items {
             let key = String::from_utf8_lossy(&item.key);
             let text = item.text.as_deref().unwrap_or(&key);

@@ -146,7 +146,8 @@ impl Collector<'_> {
         items.retain(|item| item.source == path);
         for item in &mut items {
             if let Some(text) = item.text.take() {
-                (item.key, item.note) = (text.into(), Some("left out: credentials".into()));
+                item.key = text.into();
+                item.note = Some("left out: credentials".into());
             }
         }
         items

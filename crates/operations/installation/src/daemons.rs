@@ -119,7 +119,8 @@ pub fn running() -> anyhow::Result<Vec<Daemon>> {
     let replaced = PathBuf::from(format!("{} (deleted)", program.display()));
     let namespace = fs::read_link("/proc/self/ns/pid").context("/proc/self/ns/pid")?;
     let daemon = |entry: fs::DirEntry| {
-        let (pid, path) = (entry.file_name().to_str()?.parse().ok()?, entry.path());
+        let pid = entry.file_name().to_str()?.parse().ok()?;
+        let path = entry.path();
         let exe = fs::read_link(path.join("exe")).ok().filter(|exe| [&program, &replaced].contains(&exe))?;
         fs::read_link(path.join("ns/pid")).ok().filter(|other| *other == namespace)?;
         let kind = Kind::of(&String::from_utf8_lossy(&fs::read(path.join("cmdline")).ok()?))?;

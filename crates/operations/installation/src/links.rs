@@ -192,7 +192,8 @@ fn list(known: &BTreeSet<String>, as_json: bool) -> anyhow::Result<()> {
     let record = Record::load()?;
     let mut products = Vec::new();
     for name in known {
-        let (enabled, paths) = (record.products.contains(name), Vec::from_iter(files([name])?.into_keys()));
+        let enabled = record.products.contains(name);
+        let paths = Vec::from_iter(files([name])?.into_keys());
         if as_json {
             products.push(serde_json::json!({ "name": name, "enabled": enabled, "files": paths }));
         } else {
@@ -276,7 +277,8 @@ impl Record {
             sources.extend(unit_helpers().map(|path| (path, PathBuf::from(UNIT_FILTER))));
         }
         let wanted: BTreeSet<PathBuf> = sources.keys().cloned().collect();
-        let (added, removed) = (&wanted - &self.files, &self.files - &wanted);
+        let added = &wanted - &self.files;
+        let removed = &self.files - &wanted;
         check(&added, &removed)?;
         let parents = added.iter().flat_map(|path| path.ancestors().skip(1));
         self.directories.extend(parents.filter(|parent| !parent.exists()).map(Path::to_owned));

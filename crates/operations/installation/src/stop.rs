@@ -74,7 +74,8 @@ fn is_mount_daemon(daemon: &Daemon) -> bool {
 }
 
 fn stop_mounts() -> anyhow::Result<()> {
-    let (managed, daemons) = (cluster_directories(), daemons::running()?);
+    let managed = cluster_directories();
+    let daemons = daemons::running()?;
     let mut deadline = Instant::now() + BUSY_GRACE;
     loop {
         let mut busy = Vec::new();

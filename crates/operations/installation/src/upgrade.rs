@@ -144,7 +144,8 @@ fn upgrade(daemon: &Daemon, with_bricks: bool) -> anyhow::Result<()> {
 /// Runs this executable with the arguments `words`, such as `drbd upgrade`, to switch one daemon to the
 /// installed binary. A timeout applies, so that a hung mount cannot hang dpkg or rpm.
 fn run_own(words: &[&str]) -> anyhow::Result<()> {
-    let (seconds, program) = (TIMEOUT.as_secs().to_string(), std::env::current_exe()?);
+    let seconds = TIMEOUT.as_secs().to_string();
+    let program = std::env::current_exe()?;
     output("timeout", &[&[&seconds, &*program.to_string_lossy()], words].concat()).map(drop)
 }
 

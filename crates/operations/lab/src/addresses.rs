@@ -142,14 +142,17 @@ mod tests {
 
     /// Allocates addresses to servers with these names, in order, until the network is full.
     fn allocate_all(network: &Network, names: &[&str]) -> (Vec<Server>, Vec<String>) {
-        let (mut servers, mut given) = (Vec::new(), Vec::new());
+        let mut servers = Vec::new();
+        let mut given = Vec::new();
         for name in names {
             let taken = Allocated { servers: &servers, nics: &[], server: name };
             let Ok(address) = allocate_v4(&taken, network, None) else { break };
             let Ok(address_v6) = allocate_v6(&taken, network, address, None) else { break };
             given.push(format!("{address} {}", address_v6.map_or("-".to_owned(), |v6| v6.to_string())));
             let nics = vec![Nic { network: network.id, address, address_v6, unplugged: false }];
-            let (id, name, inject) = (Uuid::new_v4(), (*name).to_owned(), vec![]);
+            let id = Uuid::new_v4();
+            let name = (*name).to_owned();
+            let inject = vec![];
             servers.push(Server {
                 id,
                 name,

@@ -128,7 +128,8 @@ pub fn ensure<'a>(lab: &Lab, records: &Records, networks: impl Iterator<Item = &
         let _ = writeln!(script, "link add {BLACKHOLE} type bridge\nlink set {BLACKHOLE} up\nlink set lo up");
     }
     for network in networks.filter(|network| !existing.contains(&bridge(network.id))) {
-        let (bridge, state) = (bridge(network.id), bridge_state(records, network.id));
+        let bridge = bridge(network.id);
+        let state = bridge_state(records, network.id);
         // Without a forwarding delay a port passes frames at once. Without snooping, multicast reaches all
         // ports.
         let _ = writeln!(
@@ -148,9 +149,12 @@ fn bridge_state(records: &Records, network: Uuid) -> &'static str {
 /// Creates a server's interfaces as eth0, eth1, … in the network namespace of `pid`, with its bandwidth limit
 /// and current network faults applied.
 pub fn plug(lab: &Lab, records: &Records, server: &Server, pid: i32) -> Result<()> {
-    let (mut cables, mut rules) = (String::new(), String::new());
+    let mut cables = String::new();
+    let mut rules = String::new();
     for (index, nic) in server.nics.iter().enumerate() {
-        let (port, bridge, mac) = (port(server.id, index), bridge(nic.network), mac(server.id, index));
+        let port = port(server.id, index);
+        let bridge = bridge(nic.network);
+        let mac = mac(server.id, index);
         let carrier = if nic.unplugged { "down" } else { "up" };
         let _ = writeln!(
             cables,
@@ -201,7 +205,8 @@ pub fn set_carrier(lab: &Lab, server: Uuid, index: usize, up: bool) -> Result<()
 /// Returns the `tc` filters that drop frames to this interface from servers that are partitioned from
 /// `receiver`.
 fn partition_filters(records: &Records, receiver: &Server, index: usize) -> String {
-    let (port, network) = (port(receiver.id, index), receiver.nics[index].network);
+    let port = port(receiver.id, index);
+    let network = receiver.nics[index].network;
     let mut rules = String::new();
     for silence in records.faults.partitions.iter().filter(|silence| silence.to == receiver.id) {
         let Some(sender) = records.server_by_id(silence.from) else { continue };

@@ -36,7 +36,9 @@ struct NicSpec<'a> {
 
 fn parse_nic(nic: &str) -> Result<NicSpec<'_>> {
     let message = |what: &str| Error::refused(format!("boot: --nic {nic}: {what}"));
-    let (mut network, mut v4, mut v6) = (None, None, None);
+    let mut network = None;
+    let mut v4 = None;
+    let mut v6 = None;
     for part in nic.split(',') {
         match part.split_once('=') {
             Some(("net-id", id)) => network = Some(id),
@@ -81,7 +83,9 @@ pub fn plan(records: &mut Records, server: &str, options: &NicOptions<'_>) -> Re
         Ok(())
     };
     for (id, left_out) in [(PUBLIC, options.no_public), (SERVICE, options.no_service_net)] {
-        if let Some(network) = records.network_by_id(id).filter(|_| !left_out) {
+        if let Some(network) = records.network_by_id(id)
+            && !left_out
+        {
             add(network, None, None)?;
         }
     }

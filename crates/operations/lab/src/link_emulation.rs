@@ -98,7 +98,8 @@ pub fn apply(lab: &Lab, records: &Records) -> Result<()> {
     let mut script = String::new();
     for server in &records.servers {
         for (index, nic) in server.nics.iter().enumerate() {
-            let (port, end) = (fabric::port(server.id, index), fabric::relay_end(server.id, index));
+            let port = fabric::port(server.id, index);
+            let end = fabric::relay_end(server.id, index);
             let wanted = wires.iter().any(|wire| (wire.server, wire.index) == (server.id, index));
             if existing.contains(&port) && wanted != existing.contains(&end) {
                 let bridge = fabric::bridge(nic.network);
@@ -163,7 +164,8 @@ fn link_config(records: &Records, wire: &ImpairedLink) -> Option<LinkConfig> {
     {
         outbound.rate_mbit = limit;
     }
-    let (port, end) = (fabric::port(wire.server, wire.index), fabric::relay_end(wire.server, wire.index));
+    let port = fabric::port(wire.server, wire.index);
+    let end = fabric::relay_end(wire.server, wire.index);
     Some(LinkConfig { port, end, seed, inbound: wire.inbound, outbound })
 }
 

@@ -67,7 +67,9 @@ impl Process {
 fn start_time_if_alive(stat: &str) -> Option<u64> {
     // The command name may contain spaces and parentheses, so count fields from the last `)`.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
-    let (&state, &threads, start) = (fields.first()?, fields.get(17)?, fields.get(19)?);
+    let &state = fields.first()?;
+    let &threads = fields.get(17)?;
+    let start = fields.get(19)?;
     // The main thread can be a zombie while other threads still keep the process's files open.
     let dead = matches!(state, "Z" | "X") && matches!(threads, "0" | "1");
     (!dead).then(|| start.parse().ok())?

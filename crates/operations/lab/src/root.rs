@@ -80,7 +80,8 @@ pub fn enter(lab: &Lab, server: &Server) -> Result<()> {
 
 /// Mounts an overlay of `lower` on `target`, with its upper and work directories in `directory`.
 fn overlay(lower: &Path, directory: &Path, target: &Path) -> Result<()> {
-    let (upper, work) = (directory.join("upper"), directory.join("work"));
+    let upper = directory.join("upper");
+    let work = directory.join("work");
     mkdir(&upper)?;
     mkdir(&work)?;
     let layers =

@@ -65,7 +65,9 @@ pub fn boot(lab: &Lab, request: &BootRequest<'_>) -> Result<Server> {
             )));
         }
         let id = Uuid::new_v4();
-        let (image, flavor, name) = (image.id, flavor.id, request.name.to_owned());
+        let image = image.id;
+        let flavor = flavor.id;
+        let name = request.name.to_owned();
         let nics = interfaces::plan(&mut records, request.name, &request.nics)?;
         let inject = lab.server_dir(id).join("inject");
         fs::create_dir_all(&inject).context(|| format!("create {}", inject.display()))?;

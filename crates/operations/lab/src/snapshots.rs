@@ -41,7 +41,8 @@ pub fn create(lab: &Lab, wanted: &str, name: &str, force: bool) -> Result<Snapsh
             volume.display_name()
         ));
     }
-    let (id, size_gib) = (Uuid::new_v4(), volume.size_gib);
+    let id = Uuid::new_v4();
+    let size_gib = volume.size_gib;
     let snapshot = Snapshot { id, name: name.to_owned(), volume: volume.id, size_gib };
     store::freeze(lab, volume.id)?;
     let copied = sparse_copy::copy(&lab.volume_file(volume.id), &lab.snapshot_file(id));

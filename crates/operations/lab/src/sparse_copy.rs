@@ -54,7 +54,8 @@ fn copy_contents(source: &File, target: &File, interrupted: &AtomicBool) -> io::
     let parts = data_extents(source, size)?;
     let mut progress = Progress::new(parts.iter().map(|(from, to)| to - from).sum());
     for (from, to) in parts {
-        let (mut read_at, mut write_at) = (from, from);
+        let mut read_at = from;
+        let mut write_at = from;
         while read_at < to {
             if interrupted.load(Ordering::Relaxed) {
                 return Err(io::ErrorKind::Interrupted.into());
@@ -141,7 +142,8 @@ mod tests {
     #[test]
     fn holes_stay_holes() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (from, to) = (directory.path().join("from"), directory.path().join("new/to"));
+        let from = directory.path().join("from");
+        let to = directory.path().join("new/to");
         let file = File::create(&from).expect("a file");
         file.set_len(1 << 30).expect("1 GiB");
         for at in [0, 300 << 20, (1 << 30) - 4096] {

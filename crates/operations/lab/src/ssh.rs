@@ -97,7 +97,8 @@ impl Command {
         let pointers = |texts: &[CString]| -> Vec<*const libc::c_char> {
             texts.iter().map(|text| text.as_ptr()).chain([std::ptr::null()]).collect()
         };
-        let (argv, environment) = (pointers(&self.argv), pointers(&self.environment));
+        let argv = pointers(&self.argv);
+        let environment = pointers(&self.environment);
         // SAFETY: both vectors end with a null pointer and point to strings that live until the call succeeds.
         unsafe { libc::execve(argv[0], argv.as_ptr(), environment.as_ptr()) };
         io::Error::last_os_error()

@@ -243,7 +243,8 @@ impl Records {
         let path = lab.state_dir().join("lab.json");
         let Some(bytes) = read_json::<Value>(&path)? else { return Ok(Self::default()) };
         // Check the version first, because another version may have other fields.
-        let (magic, version) = (&bytes["magic"], &bytes["version"]);
+        let magic = &bytes["magic"];
+        let version = &bytes["version"];
         if magic != MAGIC || version != VERSION {
             return Err(Error::refused(format!(
                 "{}: {magic} version {version}, this program reads {MAGIC:?} version {VERSION}; `lockstep lab --lab {} \

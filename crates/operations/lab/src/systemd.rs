@@ -92,11 +92,13 @@ pub fn exec(server: &Server, tracking: Option<Tracking>) -> Error {
                 .map(|w| format!("systemd.{w}")),
         );
     }
-    let (words, environment) = (strings(&words), strings(&environment));
+    let words = strings(&words);
+    let environment = strings(&environment);
     let pointers = |texts: &[CString]| -> Vec<*const libc::c_char> {
         texts.iter().map(|text| text.as_ptr()).chain([std::ptr::null()]).collect()
     };
-    let (argv, envp) = (pointers(&words), pointers(&environment));
+    let argv = pointers(&words);
+    let envp = pointers(&environment);
     // SAFETY: both vectors end with a null pointer and point to strings that live until the call succeeds.
     unsafe { libc::execve(c"/lib/systemd/systemd".as_ptr(), argv.as_ptr(), envp.as_ptr()) };
     Error::System { operation: format!("run {PROGRAM_FILE}"), source: io::Error::last_os_error() }

@@ -34,7 +34,8 @@ pub fn check(document: &Document, report: &mut Report) -> System {
 pub fn check_history(root: &Root, report: &mut Report) {
     for history in ["/root/.bash_history", "/root/.zsh_history"].iter().filter_map(|path| root.optional(path))
     {
-        let (commands, mut past) = (shell::commands(&history), Report::default());
+        let commands = shell::commands(&history);
+        let mut past = Report::default();
         commands::check(&commands, &mut past);
         claims::network_names(&history, &commands, &mut past);
         past.findings.iter_mut().for_each(|finding| finding.note_if(true));

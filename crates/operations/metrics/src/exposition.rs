@@ -88,15 +88,16 @@ impl<'a> Series<'a> {
     }
 
     fn add_daemon(&mut self, DaemonStatus { daemon, up }: &DaemonStatus) {
-        let (program, instance) =
-            (("daemon", &*daemon.program.to_string()), ("daemon_instance", &*daemon.instance));
+        let program = ("daemon", &*daemon.program.to_string());
+        let instance = ("daemon_instance", &*daemon.instance);
         self.add(UP.name, &[program, instance], u8::from(*up));
         self.add(START.name, &[program, instance], daemon.started.as_second());
         self.add(BUILD.name, &[program, instance, ("version", &daemon.version)], 1);
     }
 
     fn add_subject(&mut self, subject: &'a Subject) {
-        let (kind, name) = (("kind", &*subject.kind.to_string()), ("name", &*subject.name));
+        let kind = ("kind", &*subject.kind.to_string());
+        let name = ("name", &*subject.name);
         for condition in &subject.conditions {
             let severity = ("severity", &*condition.severity.to_string());
             self.add(
@@ -129,7 +130,8 @@ pub fn render(status: &Status, format: Format) -> String {
     status.daemons.iter().for_each(|daemon| series.add_daemon(daemon));
     status.subjects.iter().for_each(|subject| series.add_subject(subject));
 
-    let (mut text, is_open) = (String::new(), format == Format::Openmetrics);
+    let mut text = String::new();
+    let is_open = format == Format::Openmetrics;
     for family in families() {
         let Some(samples) = series.0.get(family.name) else { continue };
         let (sample_name, kind) = sample_name_and_type(family);

@@ -70,7 +70,8 @@ mod tests {
     fn requests_are_answered_among_idle_and_stalled_clients() {
         let send = server(Duration::from_secs(3600));
         let idle: Vec<_> = (0..=CONNECTIONS_MAX).map(|_| send("")).collect();
-        let (not_reading, mut halfway) = (send("GET /big HTTP/1.1\r\n\r\n"), send("GET /ha"));
+        let not_reading = send("GET /big HTTP/1.1\r\n\r\n");
+        let mut halfway = send("GET /ha");
         for (request, status, end) in [
             ("GET /a%20b?x HTTP/1.1\r\nACCEPT: y\r\n\r\n", "200", "\r\n\r\n/a b|y"),
             ("HEAD / HTTP/1.0\r\n\r\n", "200", "\r\n\r\n"),

@@ -41,8 +41,10 @@ impl Report {
     fn figures(&self) -> [(&'static str, String, &'static str); 12] {
         let ratio = |amount: f64, per: f64| format!("{:.2}", if per > 0.0 { amount / per } else { 0.0 });
         let seconds = |time: Duration| format!("{:.2}", time.as_secs_f64());
-        let (hits, bytes) = (self.transactions as f64, self.body_bytes as f64);
-        let (elapsed, busy) = (self.elapsed.as_secs_f64(), self.busy.as_secs_f64());
+        let hits = self.transactions as f64;
+        let bytes = self.body_bytes as f64;
+        let elapsed = self.elapsed.as_secs_f64();
+        let busy = self.busy.as_secs_f64();
         [
             ("Transactions", self.transactions.to_string(), " hits"),
             ("Availability", ratio(100.0 * hits, hits + self.failed as f64), " %"),

@@ -118,12 +118,16 @@ impl Siege {
     fn visit(&self, client: &mut Client, url: &Uri) -> Result<(), Error> {
         let mut call = Call::new(self.request(url)?)?;
         for _ in 0..=REDIRECTS_MAX {
-            let (begun, url) = (Instant::now(), call.uri().clone());
+            let begun = Instant::now();
+            let url = call.uri().clone();
             let Fetched { head, body_bytes, redirect } = client.fetch(call)?;
-            let (status, time) = (head.status().as_u16(), begun.elapsed());
+            let status = head.status().as_u16();
+            let time = begun.elapsed();
             self.report().count(status, body_bytes, time);
             if self.options.verbose && !self.options.is_quiet() && !self.stop.load(Relaxed) {
-                let (version, seconds, path) = (head.version(), time.as_secs_f64(), url.path());
+                let version = head.version();
+                let seconds = time.as_secs_f64();
+                let path = url.path();
                 println!("{version:?} {status} {seconds:8.2} secs: {body_bytes:7} bytes ==> GET  {path}");
             }
             let Some(mut redirect) = redirect.filter(|_| !self.options.no_follow) else { return Ok(()) };

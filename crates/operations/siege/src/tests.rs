@@ -62,7 +62,8 @@ fn reports_equal_the_originals_but_for_times() {
     if !Path::new(ORIGINAL).exists() {
         return eprintln!("skip reports_equal_the_originals_but_for_times: no siege");
     }
-    let (url, home) = (server(), tempfile::tempdir().expect("a directory"));
+    let url = server();
+    let home = tempfile::tempdir().expect("a directory");
     let list = home.path().join("urls");
     std::fs::write(&list, format!("# three\n{url}/200\n{url}/404\n{url}/500\n")).expect("a file");
     std::fs::create_dir(home.path().join(".siege")).expect("a directory");

@@ -37,7 +37,8 @@ impl Reports {
     /// wait, not the whole call.
     pub fn collect(timeout: Duration) -> Self {
         let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let (time, mut host) = (Timestamp::now(), Host { name, ..Host::default() });
+        let time = Timestamp::now();
+        let mut host = Host { name, ..Host::default() };
         let endpoints = host.readable(&Endpoint::root().to_string_lossy(), Endpoint::list());
         let answers = query_all(&endpoints, |endpoint| endpoint.report(timeout));
         host.mounts = host.readable("/proc/self/mountinfo", block::mountinfo::own());

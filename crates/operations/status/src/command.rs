@@ -56,8 +56,8 @@ pub fn status(args: Vec<OsString>) -> ExitCode {
     }
     let layout = Layout::detect();
     if let Some(code) = arguments.explain {
-        let (meaning, action) =
-            (layout.paragraph("", code.meaning), layout.paragraph("", &code.general_action()));
+        let meaning = layout.paragraph("", code.meaning);
+        let action = layout.paragraph("", &code.general_action());
         print!("{} ({})\n\n{meaning}\n{action}", code.code, code.severity);
         return ExitCode::SUCCESS;
     }

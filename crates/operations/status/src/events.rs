@@ -82,7 +82,8 @@ fn run(arguments: &Arguments) -> std::io::Result<ExitCode> {
 
 /// Fetches the recent events of the running daemons. The returned `bool` is false if a daemon did not reply.
 fn history(endpoints: &[Endpoint]) -> (Vec<Event>, bool) {
-    let (mut all, mut is_complete) = (Vec::new(), true);
+    let mut all = Vec::new();
+    let mut is_complete = true;
     for (endpoint, answer) in query_all(endpoints, |endpoint| endpoint.history(HISTORY_TIMEOUT)) {
         match answer {
             Ok(events) => all.extend(events),

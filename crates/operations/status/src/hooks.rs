@@ -86,7 +86,8 @@ fn at(path: &Path) -> impl Fn(io::Error) -> HooksError {
 fn serve(arguments: &Arguments) -> Result<Infallible, HooksError> {
     logging::Log::new("lockstep-hooks").start().map_err(|error| HooksError::Log(error.into()))?;
     let run = control::run_directory();
-    let (lock, cursor) = (run.join("hooks.lock"), run.join("hooks.json"));
+    let lock = run.join("hooks.lock");
+    let cursor = run.join("hooks.json");
     control::create_socket_directory(&run).map_err(at(&run))?;
     let only_one = File::options().create(true).append(true).mode(0o600).open(&lock).map_err(at(&lock))?;
     only_one.try_lock().map_err(|_| HooksError::AlreadyRunning { lock })?;

@@ -81,7 +81,8 @@ pub fn colour(severity: Severity) -> AnsiColor {
 /// aligned columns.
 pub fn rows(status: &Status) -> impl Iterator<Item = (&Subject, String)> {
     let widest = |width: fn(&Subject) -> usize| status.subjects.iter().map(width).max().unwrap_or(0);
-    let (kinds, names) = (widest(|row| row.kind.to_string().len()), widest(|row| row.name.chars().count()));
+    let kinds = widest(|row| row.kind.to_string().len());
+    let names = widest(|row| row.name.chars().count());
     status.subjects.iter().map(move |subject| {
         let row = format!("{:kinds$}  {:names$}  {}", subject.kind, subject.name, summary(subject));
         (subject, row)

@@ -44,7 +44,9 @@ pub fn install(source: &Path, node: &NodeTls, force: bool) -> anyhow::Result<Str
         !console.is_some_and(|console| new.trusts(&console)),
         "{AUTHORITIES_FILE} accepts {CONSOLE_FILE}, so the view role could pose as a node; give the console its own authority"
     );
-    if let Some(old) = usable(node.context()).ok().filter(|_| !force) {
+    if let Some(old) = usable(node.context()).ok()
+        && !force
+    {
         new.try_handshake(&old).context(
             "nothing was installed, because these files belong to another cluster or skip a step of a rotation (the subdirectory `previous` has the step before; --force installs anyway)",
         )?;
@@ -52,7 +54,8 @@ pub fn install(source: &Path, node: &NodeTls, force: bool) -> anyhow::Result<Str
     files::create_directory(node.directory(), 0o755)?;
     let mut has_changed = false;
     for (name, readers) in wanted {
-        let (contents, target) = (files::read(&source.join(name))?, node.directory().join(name));
+        let contents = files::read(&source.join(name))?;
+        let target = node.directory().join(name);
         has_changed |= !files::read(&target).is_ok_and(|old| old == contents);
         files::write(&target, &contents, readers)?;
     }

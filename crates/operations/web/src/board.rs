@@ -32,7 +32,8 @@ impl Board {
 
     fn run(&self) {
         for revision in 1..=u64::MAX {
-            let (begun, changes) = (Instant::now(), self.collector.contact_changes());
+            let begun = Instant::now();
+            let changes = self.collector.contact_changes();
             self.collector.discover();
             let sources = self.collector.sources();
             let picture = Arc::new(Picture::new(&sources));

@@ -66,7 +66,8 @@ mod tests {
     #[test]
     fn a_series_that_is_no_longer_reported_has_a_gap_and_then_ends() {
         let reading = crate::rates::between(&[], &[Subject::new(Kind::Mirror, "r0/0", "")], 1.0)[0].whole;
-        let (mut history, start) = (History::default(), Instant::now());
+        let mut history = History::default();
+        let start = Instant::now();
         history.record(start, vec![("x".to_owned(), reading)]);
         history.record(start + SPAN, Vec::new());
         assert_eq!(history.series("x", start + SPAN)["resync"], json!([0.0, null]));

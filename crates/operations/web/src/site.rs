@@ -54,7 +54,8 @@ fn route(request: Request, gate: &Arc<Gate>, board: &Arc<Board>) -> Reply {
         // On this thread, so that only one hash at a time takes memory.
         ("POST" | "DELETE", "/session") => gate.change_session(&request),
         ("GET" | "HEAD", path) if path.starts_with("/api/") => {
-            let (gate, board) = (Arc::clone(gate), Arc::clone(board));
+            let gate = Arc::clone(gate);
+            let board = Arc::clone(board);
             return Reply::Deferred(Box::new(move || {
                 gate.refuse(&request).unwrap_or_else(|| api::answer(&request, &board).keep_alive())
             }));

@@ -65,7 +65,8 @@ fn same_bytes<T: prost::Message + Debug + Default + PartialEq>(value: T, hex: &s
 fn same_fields<T: prost::Message + Debug + Default + PartialEq>(value: T, hex: &str) {
     let released = bytes(hex);
     assert_eq!(T::decode(&released[..]).unwrap(), value);
-    let (mut rest, mut fields) = (&released[..], Vec::new());
+    let mut rest = &released[..];
+    let mut fields = Vec::new();
     while !rest.is_empty() {
         let start = rest;
         let (number, wire_type) = decode_key(&mut rest).unwrap();

@@ -48,7 +48,8 @@ pub fn parse(line: &str) -> Option<Mount> {
     let (mount, file_system) = line.split_once(" - ")?;
     let mut fields = mount.split(' ').skip(2);
     let (major, minor) = fields.next()?.split_once(':')?;
-    let (root, point) = (fields.next()?, fields.next()?);
+    let root = fields.next()?;
+    let point = fields.next()?;
     let mut file_system = file_system.split(' ');
     Some(Mount {
         device: (major.parse().ok()?, minor.parse().ok()?),

@@ -51,8 +51,10 @@ fn written(device: &Loop) -> usize {
 fn a_write_touches_only_its_own_sectors() {
     let Some(file) = disk("a_write_touches_only_its_own_sectors") else { return };
     for sector in [512, 1024, 2048, 4096] {
-        let (one, other) = (Loop::attach(file.path(), sector), Loop::attach(file.path(), sector));
-        let (writer, reader) = (one.open(), other.open());
+        let one = Loop::attach(file.path(), sector);
+        let other = Loop::attach(file.path(), sector);
+        let writer = one.open();
+        let reader = other.open();
         let mut expected = vec![0; 8 * sector];
         reader.write_at(&expected, 0).expect("written");
         // Offset, length, and the sectors that they touch.
@@ -63,7 +65,8 @@ fn a_write_touches_only_its_own_sectors() {
             (5 * sector, sector + 1, 2),
         ];
         for (byte, (offset, len, sectors)) in (1..).zip(writes) {
-            let (before, bytes) = (written(&one), vec![byte; len + 1]);
+            let before = written(&one);
+            let bytes = vec![byte; len + 1];
             // The source buffer is unaligned too.
             writer.write_at(&bytes[1..], offset as u64).expect("written");
             assert_eq!((written(&one) - before) * 512, sectors * sector, "{len} bytes at {offset}");
@@ -115,7 +118,8 @@ fn a_partial_direct_write_gets_only_its_own_error() {
 #[test]
 fn opening_a_device_shows_what_another_node_has_written() {
     let Some(file) = disk("opening_a_device_shows_what_another_node_has_written") else { return };
-    let (ours, theirs) = (Loop::attach(file.path(), 512), Loop::attach(file.path(), 512));
+    let ours = Loop::attach(file.path(), 512);
+    let theirs = Loop::attach(file.path(), 512);
     let read = || {
         let mut bytes = [0; 512];
         FileDevice::open(&ours.0, false).unwrap().read_at(&mut bytes, 65536).unwrap();

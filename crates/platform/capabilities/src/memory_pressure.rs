@@ -28,7 +28,8 @@ fn write_oom_score(score: &str) -> io::Result<()> {
 /// # Errors
 /// Without `CAP_SYS_RESOURCE`.
 pub fn protect_from_memory_pressure() -> io::Result<()> {
-    let (score, flusher) = (write_oom_score("-1000"), configure_io_flusher_behavior(true));
+    let score = write_oom_score("-1000");
+    let flusher = configure_io_flusher_behavior(true);
     IS_PROTECTED.store(score.is_ok() || flusher.is_ok(), Relaxed);
     score.and(flusher.map_err(Into::into))
 }

@@ -62,7 +62,8 @@ fn entries_matching(files: &dyn Files, directory: &Path, pattern: &str) -> io::R
 /// Whether a name matches a shell glob. On a mismatch, only the most recent `*` is extended, so matching
 /// never takes exponential time.
 pub fn name_matches(pattern: &[char], name: &[char]) -> bool {
-    let (mut p, mut n) = (0, 0);
+    let mut p = 0;
+    let mut n = 0;
     let mut stretch: Option<(usize, usize)> = None;
     while n < name.len() {
         let step = match pattern.get(p) {
@@ -79,7 +80,8 @@ pub fn name_matches(pattern: &[char], name: &[char]) -> bool {
         match (step, stretch) {
             (Some(length), _) => (p, n) = (p + length, n + 1),
             (None, Some((after, from))) => {
-                (p, n) = (after, from + 1);
+                p = after;
+                n = from + 1;
                 stretch = Some((after, from + 1));
             }
             (None, None) => return false,

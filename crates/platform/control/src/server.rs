@@ -155,7 +155,8 @@ impl Server {
                     refuse(stream, Verdict::NotPermitted);
                     continue;
                 };
-                let (peer, clients) = (Peer { pid, uid, role }, &clients[role as usize]);
+                let peer = Peer { pid, uid, role };
+                let clients = &clients[role as usize];
                 if clients.load(Ordering::Acquire) >= role.clients_max() {
                     refuse(stream, Verdict::TooManyClients);
                 } else {

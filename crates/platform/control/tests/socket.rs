@@ -235,7 +235,8 @@ fn a_lock_on_the_directory_does_not_block_a_daemon() {
     let directory = tempfile::tempdir().unwrap();
     let held = std::fs::File::open(directory.path()).unwrap();
     rustix::fs::flock(&held, rustix::fs::FlockOperation::LockExclusive).unwrap();
-    let (path, (done, bound)) = (directory.path().join("control.sock"), std::sync::mpsc::channel());
+    let path = directory.path().join("control.sock");
+    let (done, bound) = std::sync::mpsc::channel();
     thread::spawn(move || done.send(Server::bind(&path).is_ok()));
     assert_eq!(bound.recv_timeout(TIMEOUT), Ok(true));
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1, "no lock file is left");

@@ -274,7 +274,8 @@ impl FuseFile {
                 };
             }
         };
-        let (unique, node) = (request.unique, request.node);
+        let unique = request.unique;
+        let node = request.node;
         let pending = match request.operation {
             Operation::Read(read) if node == FILE_ID => self.read(read),
             Operation::Write(write, _) if node == FILE_ID => self.writable().and_then(|()| {

@@ -28,7 +28,8 @@ impl<T> InFlight<T> {
 
     /// Removes and returns an entry. Returns `None` if the id is unknown or was already removed.
     pub(crate) fn remove(&mut self, id: RequestId) -> Option<T> {
-        let (index, of_generation) = (id.0 as u32, (id.0 >> 32) as u32);
+        let index = id.0 as u32;
+        let of_generation = (id.0 >> 32) as u32;
         let (generation, slot) = self.slots.get_mut(index as usize)?;
         if *generation != of_generation {
             return None;

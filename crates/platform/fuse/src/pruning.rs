@@ -71,8 +71,9 @@ mod tests {
     #[test]
     fn inodes_that_were_in_use_at_their_first_offer_do_not_accumulate() {
         let (batches, queued) = sync_channel(1);
-        let (mut pruning, mut cached, mut offered) =
-            (Pruning::new(100, batches), HashSet::new(), HashSet::new());
+        let mut pruning = Pruning::new(100, batches);
+        let mut cached = HashSet::new();
+        let mut offered = HashSet::new();
         for node in 0..10_000 {
             cached.insert(node);
             pruning.looked_up(node);

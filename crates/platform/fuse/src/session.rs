@@ -158,7 +158,8 @@ impl<T: Transport> Session<T> {
         }
         let large_bytes =
             (self.negotiated.max_write_bytes.min(MAX_WRITE_BYTES_MAX) as usize).max(SMALL_BYTES);
-        let (mut small, mut large) = (Buffer::new(SMALL_BYTES), Buffer::new(large_bytes));
+        let mut small = Buffer::new(SMALL_BYTES);
+        let mut large = Buffer::new(large_bytes);
         let mut parts = [
             IoSliceMut::new(
                 &mut small.with_headroom_mut(WRITE_HEADROOM_BYTES)[..WRITE_HEADROOM_BYTES + SMALL_BYTES],

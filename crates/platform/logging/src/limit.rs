@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn repeats_and_excess_wait_for_the_next_period() {
-        let (limit, now) = (LogLimit::new(), Instant::now());
+        let limit = LogLimit::new();
+        let now = Instant::now();
         assert_eq!([0, 0].map(|message| limit.admits_at(now, message)), [true, false]);
         assert_eq!((1..100).filter(|message| limit.admits_at(now, *message)).count(), MESSAGES_MAX - 1);
         assert!(limit.admits_at(now + PERIOD, 0));

@@ -126,7 +126,8 @@ mod tests {
         queue.flush();
         drop(queue);
 
-        let (mut written, mut lost) = (0, 0);
+        let mut written = 0;
+        let mut lost = 0;
         for line in BufReader::new(std::fs::File::open(path).unwrap()).lines() {
             match line.unwrap().split_whitespace().nth(2).unwrap() {
                 "record" => written += 1,

@@ -278,7 +278,8 @@ impl block::Device for NbdDisk {
             return self.write_blocks(from, offset);
         }
         let _guard = self.unaligned_write_lock.lock();
-        let (mut blocks, block) = (vec![0; len], self.block_bytes as usize);
+        let mut blocks = vec![0; len];
+        let block = self.block_bytes as usize;
         self.read_blocks(&mut blocks[..block], start)?;
         if len > block {
             self.read_blocks(&mut blocks[len - block..], start + (len - block) as u64)?;
@@ -292,7 +293,8 @@ impl block::Device for NbdDisk {
     }
 
     fn discard(&self, offset: u64, len: u64) -> io::Result<()> {
-        let (mut at, end) = (offset, offset + len);
+        let mut at = offset;
+        let end = offset + len;
         while at < end {
             let here = (end - at).min(DISCARD_BYTES_MAX);
             self.request(command::TRIM, at, here as u32, &[], &mut [])?;

@@ -38,7 +38,8 @@ pub fn socket_link(sockets: &Path, name: impl AsRef<Path>) -> PathBuf {
 /// FUSE files, or has a [`socket_link`].
 pub fn socket_of(device: &Path, sockets: &Path) -> Option<PathBuf> {
     let number = device.metadata().ok()?.rdev();
-    let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));
+    let major = rustix::fs::major(number);
+    let minor = rustix::fs::minor(number);
     let sysfs: PathBuf = format!("/sys/dev/block/{major}:{minor}").into();
     let socket = match std::fs::read_to_string(sysfs.join("loop/backing_file")) {
         Ok(file) => socket_beside(Path::new(file.trim_end_matches('\n'))),

@@ -135,7 +135,8 @@ impl Endpoint {
     /// # Errors
     /// If the daemon does not reply; see [`Self::failure`].
     pub fn history(&self, timeout: Duration) -> Result<Vec<Event>, ControlError> {
-        let (mut client, mut all) = (self.connect(timeout)?, Vec::<Event>::new());
+        let mut client = self.connect(timeout)?;
+        let mut all = Vec::<Event>::new();
         while all.len() < EVENTS_MAX {
             let after = all.last().and_then(|event| event.sequence).unwrap_or(0);
             let batch: Vec<Event> = client.call(&Request::Events { after, wait: false })?;

@@ -80,7 +80,9 @@ impl Event {
 
     /// An informational event about a subject, with its state as the message.
     pub(crate) fn about(daemon: &Daemon, event: EventType, subject: &Subject) -> Self {
-        let (kind, name, properties) = (subject.kind, subject.name.clone(), subject.properties.clone());
+        let kind = subject.kind;
+        let name = subject.name.clone();
+        let properties = subject.properties.clone();
         Self { kind, name, properties, ..Self::new(daemon, event, subject.state.clone()) }
     }
 

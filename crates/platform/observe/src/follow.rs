@@ -45,14 +45,16 @@ pub fn resume(seen: BTreeMap<Daemon, u64>) -> io::Result<Receiver<Event>> {
 }
 
 fn start(mut since: Timestamp, seen: BTreeMap<Daemon, u64>) -> io::Result<Receiver<Event>> {
-    let (mut endpoints, mut was_alive) = (Endpoint::list()?, false);
+    let mut endpoints = Endpoint::list()?;
+    let mut was_alive = false;
     let (sender, receiver) = sync_channel(QUEUED_MAX);
     let mut readers: BTreeMap<PathBuf, (Daemon, JoinHandle<Vec<Condition>>)> = BTreeMap::new();
     std::thread::Builder::new().name("events".into()).spawn(move || {
         loop {
             readers.retain(|directory, (_, thread)| !thread.is_finished() || directory.exists());
             for endpoint in endpoints {
-                let (key, daemon) = (endpoint.directory.clone(), endpoint.daemon.clone());
+                let key = endpoint.directory.clone();
+                let daemon = endpoint.daemon.clone();
                 if readers.get(&key).is_some_and(|(known, thread)| *known == daemon || !thread.is_finished())
                 {
                     continue;
@@ -67,7 +69,9 @@ fn start(mut since: Timestamp, seen: BTreeMap<Daemon, u64>) -> io::Result<Receiv
                 readers.insert(key, (daemon, thread));
             }
             std::thread::sleep(RETRY_INTERVAL);
-            (endpoints, since, was_alive) = (Endpoint::list().unwrap_or_default(), Timestamp::MIN, true);
+            endpoints = Endpoint::list().unwrap_or_default();
+            since = Timestamp::MIN;
+            was_alive = true;
         }
     })?;
     Ok(receiver)

@@ -256,7 +256,8 @@ impl Subject {
         let values = properties.chain([("name", &*self.name), ("item", item)]);
         let action = values
             .fold(code.action.to_owned(), |text, (key, value)| text.replace(&format!("{{{key}}}"), value));
-        let (severity, reason) = (code.severity, reason.into());
+        let severity = code.severity;
+        let reason = reason.into();
         self.add(Condition { code: code.code.to_owned(), item: item.to_owned(), severity, reason, action });
     }
 

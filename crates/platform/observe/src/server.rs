@@ -84,7 +84,8 @@ pub fn serve(
     instance: &str,
     report: impl Fn() -> Vec<Subject> + Send + Sync + 'static,
 ) -> Registration {
-    let (instance, version) = (instance.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
+    let instance = instance.to_owned();
+    let version = env!("CARGO_PKG_VERSION").to_owned();
     let daemon = Daemon { program, instance, pid: std::process::id(), version, started: Timestamp::now() };
     let warn = |error: std::io::Error| tracing::warn!(%error, "`lockstep status` cannot reach this daemon");
     let started = Endpoint::create(daemon.clone()).and_then(|(endpoint, server)| {

@@ -41,7 +41,8 @@ fn the_page_of_conditions_is_current() {
         `lockstep status --explain CODE` prints the same text. In a real report the names in capitals are filled in,\n\
         except for FILE, which is your choice.\n".to_owned();
     for code in condition::ALL {
-        let (severity, action) = (code.severity, code.general_action());
+        let severity = code.severity;
+        let action = code.general_action();
         page +=
             &format!("\n## {}\n\n*{severity}.* {}\n\n**What to do:** {action}\n", code.code, code.meaning);
     }
@@ -67,7 +68,8 @@ fn a_reader_is_told_of_lost_events_and_is_served_while_reports_hang() {
     const IS_CHILD: &str = "OBSERVE_TEST_CHILD";
     if std::env::var_os(IS_CHILD).is_none() {
         // The daemon's end is global to a process, and finds its directory in the environment.
-        let (run, mut child) = (tempfile::tempdir().unwrap(), Command::new(std::env::current_exe().unwrap()));
+        let run = tempfile::tempdir().unwrap();
+        let mut child = Command::new(std::env::current_exe().unwrap());
         child.arg(std::thread::current().name().unwrap()).env(IS_CHILD, "1").env("LOCKSTEP_RUN", run.path());
         return assert!(child.status().unwrap().success() && run.path().join("observe").exists());
     }

@@ -148,7 +148,8 @@ impl SlabBuffer {
 
     /// Appends all of `parts`, or nothing if they do not fit or the process is killed.
     pub fn append(&mut self, parts: &[&[u8]]) -> bool {
-        let (place, start) = (&self.0, self.0.length());
+        let place = &self.0;
+        let start = self.0.length();
         // SAFETY: the range is the unused rest of this buffer, which only `&mut self` reaches.
         let rest =
             unsafe { std::slice::from_raw_parts_mut(place.data().add(start), place.slab.capacity() - start) };

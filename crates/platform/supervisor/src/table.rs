@@ -47,7 +47,8 @@ impl<const WORDS: usize> Table<WORDS> {
     pub fn inherit(fd: OwnedFd) -> io::Result<Self> {
         let file = File::from(fd);
         let capacity = (file.metadata()?.len() as usize / Self::RECORD_BYTES).max(CAPACITY_MIN);
-        let (bytes, access) = (capacity * Self::RECORD_BYTES, ProtFlags::READ | ProtFlags::WRITE);
+        let bytes = capacity * Self::RECORD_BYTES;
+        let access = ProtFlags::READ | ProtFlags::WRITE;
         file.set_len(bytes as u64)?;
         // SAFETY: the kernel chooses the address, so nothing is overlaid.
         let base = unsafe { mmap(std::ptr::null_mut(), bytes, access, MapFlags::SHARED, &file, 0)? }.cast();
@@ -63,7 +64,8 @@ impl<const WORDS: usize> Table<WORDS> {
     }
 
     fn resize(&mut self, capacity: usize) -> io::Result<()> {
-        let (old, new) = (self.capacity * Self::RECORD_BYTES, capacity * Self::RECORD_BYTES);
+        let old = self.capacity * Self::RECORD_BYTES;
+        let new = capacity * Self::RECORD_BYTES;
         self.file.set_len(old.max(new) as u64)?;
         // SAFETY: this is the whole mapping, and `&mut self` excludes references into it.
         self.base = unsafe { mremap(self.base.cast(), old, new, MremapFlags::MAYMOVE)? }.cast();

@@ -19,7 +19,8 @@ pub fn spawn_joinable<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
-    let ((done, result), running) = (channel(), Arc::new(()));
+    let (done, result) = channel();
+    let running = Arc::new(());
     let held = Arc::clone(&running);
     let run = move || {
         let _running = held;

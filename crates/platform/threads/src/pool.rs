@@ -84,7 +84,8 @@ impl ThreadPool {
     pub fn run(&self, job: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let mut queue = self.shared.queue();
         if queue.jobs.len() >= queue.idle && queue.started < self.count_max {
-            let (shared, on_start) = (Arc::clone(&self.shared), Arc::clone(&self.on_start));
+            let shared = Arc::clone(&self.shared);
+            let on_start = Arc::clone(&self.on_start);
             let work = move || {
                 on_start();
                 shared.work();
@@ -117,7 +118,8 @@ mod tests {
 
     #[test]
     fn blocked_jobs_get_a_thread_each_and_later_jobs_reuse_them() {
-        let ((started, starts), barrier) = (std::sync::mpsc::channel(), Arc::new(Barrier::new(5)));
+        let (started, starts) = std::sync::mpsc::channel();
+        let barrier = Arc::new(Barrier::new(5));
         let pool = ThreadPool::new("test", usize::MAX).on_start(move || started.send(()).unwrap());
         for _ in 0..3 {
             for _ in 0..4 {

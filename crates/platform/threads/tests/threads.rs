@@ -44,7 +44,8 @@ fn race() -> Vec<u32> {
 }
 
 fn simulated_race(seed: u64) -> Vec<u32> {
-    let (scheduler, order) = (scheduler(seed), Rc::new(RefCell::new(Vec::new())));
+    let scheduler = scheduler(seed);
+    let order = Rc::new(RefCell::new(Vec::new()));
     let result = Rc::clone(&order);
     scheduler.start("race", 1000, move || drop(result.replace(race())));
     run_until(&scheduler, SECOND).unwrap();
@@ -65,7 +66,8 @@ fn the_seed_decides_the_order() {
 
 #[test]
 fn a_process_has_its_own_clock_which_runs_during_a_pause() {
-    let (scheduler, slept) = (scheduler(0), Rc::new(RefCell::new(Vec::new())));
+    let scheduler = scheduler(0);
+    let slept = Rc::new(RefCell::new(Vec::new()));
     let times = Rc::clone(&slept);
     let process = scheduler.start("fast", 2000, move || {
         for _ in 0..2 {
@@ -88,12 +90,15 @@ fn a_kill_frees_a_task_whose_destructor_needs_the_mutex_of_another() {
             drop(self.0.lock());
         }
     }
-    let (scheduler, mutex) = (scheduler(0), Rc::new(Mutex::new(())));
-    let (first, second) = (Locks(Rc::clone(&mutex)), Rc::clone(&mutex));
+    let scheduler = scheduler(0);
+    let mutex = Rc::new(Mutex::new(()));
+    let first = Locks(Rc::clone(&mutex));
+    let second = Rc::clone(&mutex);
     let process = scheduler.start("doomed", 1000, move || {
         let _locks = first;
         simulation::spawn("holder", move || {
-            let (_guard, other) = (second.lock(), Mutex::new(()));
+            let _guard = second.lock();
+            let other = Mutex::new(());
             drop(Condvar::new().wait_while(other.lock(), |()| true));
         });
         threads::sleep(Duration::MAX);
@@ -118,7 +123,8 @@ fn a_panic_is_reported_with_the_name_of_its_task() {
 fn a_task_survives_the_process_in_which_it_runs_something() {
     let scheduler = scheduler(0);
     let results = Rc::new(RefCell::new(Vec::new()));
-    let (server, own) = (scheduler.start("server", 1000, || ()), Rc::clone(&results));
+    let server = scheduler.start("server", 1000, || ());
+    let own = Rc::clone(&results);
     scheduler.start("client", 1000, move || {
         let client = simulation::current_process();
         for seconds in [1, 100] {

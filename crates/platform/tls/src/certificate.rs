@@ -194,7 +194,8 @@ impl Certificate {
 
     /// Checks the validity period against `now`, the time since the Unix epoch.
     pub fn check_validity(&self, now: Duration) -> Result<(), Rejection> {
-        let (from, until) = (self.fields.validity().not_before, self.fields.validity().not_after);
+        let from = self.fields.validity().not_before;
+        let until = self.fields.validity().not_after;
         if now < from.to_unix_duration() {
             Err(Rejection::NotYetValid(describe_time(from)))
         } else if now > until.to_unix_duration() {

@@ -184,8 +184,8 @@ impl Context {
     /// # Errors
     /// The reason of the side that refuses first.
     pub fn try_handshake(self: &Arc<Self>, server: &Arc<Self>) -> io::Result<()> {
-        let (mut from, mut to): (Session, Session) =
-            (self.connect(Ipv4Addr::LOCALHOST.into())?, server.accept()?);
+        let mut from: Session = self.connect(Ipv4Addr::LOCALHOST.into())?;
+        let mut to: Session = server.accept()?;
         while from.has_unsent() {
             let mut flight: Vec<u8> = Vec::new();
             from.send(&mut flight)?;
@@ -276,10 +276,10 @@ fn trust_store(settings: &Settings, files: &Files, is_for_nodes: bool) -> Result
         authorities.extend(file.certificates()?);
     }
     let mut lists: Vec<RevocationList> = Vec::new();
-    for file in
-        files.authorities.iter().chain(&files.revocation_lists).filter(|_| settings.revocations.is_some())
-    {
-        lists.extend(file.revocation_lists()?);
+    if settings.revocations.is_some() {
+        for file in files.authorities.iter().chain(&files.revocation_lists) {
+            lists.extend(file.revocation_lists()?);
+        }
     }
     let is_own = is_for_nodes && authorities.iter().all(webpki::is_lockstep_authority);
     Ok(TrustStore {

@@ -118,7 +118,9 @@ impl Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        if let Some(session) = self.session.as_mut().filter(|_| self.socket.set_nonblocking(true).is_ok()) {
+        if let Some(session) = self.session.as_mut()
+            && self.socket.set_nonblocking(true).is_ok()
+        {
             session.close();
             let _ = session.send(&mut self.socket);
         }

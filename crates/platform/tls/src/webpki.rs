@@ -70,15 +70,17 @@ mod tests {
     fn the_certificates_of_release_0_2_0_are_verified_by_rustls() {
         let read = |node: &str, file: &str| {
             let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../testing/interop/fixtures/88b32ef");
-            let (archive, path) =
-                (format!("{fixtures}/tls-and-rules-{node}.tar.gz"), format!("etc/lockstep/tls/{file}"));
+            let archive = format!("{fixtures}/tls-and-rules-{node}.tar.gz");
+            let path = format!("etc/lockstep/tls/{file}");
             let output = Command::new("tar").args(["-xzOf", &archive, &path]).output().unwrap();
             Certificate::parse(&CertificateDer::from_pem_slice(&output.stdout).unwrap()).unwrap()
         };
         for (trusted, own, other) in
             [("ca.pem", "node.pem", "console.pem"), ("console-ca.pem", "console.pem", "node.pem")]
         {
-            let (roots, own, other) = ([read("a", trusted)], read("b", own), read("b", other));
+            let roots = [read("a", trusted)];
+            let own = read("b", own);
+            let other = read("b", other);
             assert!(is_lockstep_authority(&roots[0]));
             let now = UnixTime::since_unix_epoch(own.fields.validity().not_after.to_unix_duration());
             let later = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs() + 1));

@@ -32,7 +32,8 @@ impl Site {
     fn settings(&self, own: &Identity, trusted: &[&Identity]) -> Settings {
         let authorities = self.0.path().join(format!("ca-{}", self.0.path().read_dir().unwrap().count()));
         concatenate(trusted, &authorities).unwrap();
-        let (certificate, key) = (own.certificate(), own.key());
+        let certificate = own.certificate();
+        let key = own.key();
         Settings {
             certificate,
             key,
@@ -69,7 +70,8 @@ fn openssl_accepts(settings: &Settings, certificate: &Path) -> bool {
 fn serve(listener: &TcpListener, settings: &Settings) -> String {
     let mut socket = listener.accept().unwrap().0;
     let mut session = Loader::default().load(settings).unwrap().accept().unwrap();
-    let (mut buffer, mut plaintext) = ([0; 4096], Vec::new());
+    let mut buffer = [0; 4096];
+    let mut plaintext = Vec::new();
     while plaintext.len() < 4 {
         let length = socket.read(&mut buffer).unwrap();
         assert_ne!(length, 0, "the client closed the connection without an alert");
@@ -190,7 +192,8 @@ fn a_chain_ends_at_a_listed_root_within_the_depth() {
 #[test]
 fn a_root_that_only_the_peer_presents_is_not_trusted() {
     let site = Site::new();
-    let (root, other) = (site.root("root"), site.root("other"));
+    let root = site.root("root");
+    let other = site.root("other");
     let own = site.issue("web", &other, "");
     let client = Settings { certificate: site.0.path().join("chain"), ..site.settings(&own, &[&root]) };
     concatenate(&[&own, &other], &client.certificate).unwrap();
@@ -238,9 +241,11 @@ fn revocation_lists_are_required_by_servers_and_used_by_clients() {
 #[test]
 fn an_unusable_file_is_named() {
     let site = Site::new();
-    let (own, other) = (site.root("web"), site.root("other"));
+    let own = site.root("web");
+    let other = site.root("other");
     let good = site.settings(&own, &[&own]);
-    let (missing, damaged) = (site.0.path().join("missing"), site.0.path().join("damaged"));
+    let missing = site.0.path().join("missing");
+    let damaged = site.0.path().join("damaged");
     std::fs::write(&damaged, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n").unwrap();
     let cut = site.0.path().join("cut");
     std::fs::write(&cut, &std::fs::read(own.key()).unwrap()[..100]).unwrap();
@@ -304,7 +309,8 @@ fn a_channel_binding_belongs_to_one_connection() {
 fn changed_files_are_loaded_again() {
     let site = Site::new();
     let own = site.root("web");
-    let (settings, loader) = (site.settings(&own, &[&own]), Loader::default());
+    let settings = site.settings(&own, &[&own]);
+    let loader = Loader::default();
     let first = loader.load(&settings).unwrap();
     assert!(Arc::ptr_eq(&first, &loader.load(&settings).unwrap()));
     own.self_signed_for(EXPIRED).unwrap();

@@ -34,7 +34,8 @@ fn authority(prefix: &str, id: u32, change: Change) -> Authority {
 
 /// The contents of a node.pem.
 fn issue(issuer: &Authority, change: Change) -> String {
-    let (mut parameters, key) = (parameters("web"), KeyPair::generate().unwrap());
+    let mut parameters = parameters("web");
+    let key = KeyPair::generate().unwrap();
     parameters.extended_key_usages = vec![ServerAuth, ClientAuth];
     change(&mut parameters);
     key.serialize_pem() + &parameters.signed_by(&key, issuer).unwrap().pem()
@@ -57,7 +58,8 @@ impl Node {
 
     /// The outcomes with `peer` as the client and as the server: "accepted", or the error.
     fn meet(&self, peer: &Self) -> [String; 2] {
-        let (own, peer) = (self.0.context().unwrap(), peer.0.context().unwrap());
+        let own = self.0.context().unwrap();
+        let peer = peer.0.context().unwrap();
         [peer.try_handshake(&own), own.try_handshake(&peer)]
             .map(|outcome| outcome.map_or_else(|why| why.to_string(), |()| "accepted".to_owned()))
     }
@@ -154,8 +156,8 @@ fn an_administrators_own_certificates_follow_openssls_rules() {
     let key = |name| Identity::new(directory.path(), name, ECDSA).unwrap();
     let self_signed = key("root").self_signed().unwrap();
     let version_1 = key("web").issued_by(&self_signed, CURRENT, "").unwrap();
-    let (root, read) =
-        (authority(NODE_AUTHORITY_PREFIX, 1, NOTHING), |path| fs::read_to_string(path).unwrap());
+    let root = authority(NODE_AUTHORITY_PREFIX, 1, NOTHING);
+    let read = |path| fs::read_to_string(path).unwrap();
     for own in [&self_signed, &version_1] {
         let identity = read(own.key()) + &read(own.certificate());
         expect(present(&identity, &root, &read(self_signed.certificate())), "accepted");

@@ -38,7 +38,8 @@ fn run<T: FromBytes + IntoBytes>(operation: u32, dev_id: u32, data: u64, argumen
     let control = File::options().read(true).write(true).open(CONTROL)?;
     let mut ring: IoUring<squeue::Entry128> = IoUring::builder().build(1)?;
     let argument: *mut T = Box::into_raw(Box::new(argument));
-    let (len, addr) = (size_of::<T>() as u16, argument as u64);
+    let len = size_of::<T>() as u16;
+    let addr = argument as u64;
     let command = ControlCommand { dev_id, queue_id: u16::MAX, len, addr, data, unused: 0 };
     let mut bytes: [u8; 80] = [0; _];
     bytes[..size_of::<ControlCommand>()].copy_from_slice(command.as_bytes());
@@ -226,7 +227,8 @@ mod tests {
 
     #[test]
     fn only_a_whole_record_names_a_device() {
-        let (record, device) = ("ublk 1 3 987\n", Device { id: 3, cookie: 987 });
+        let record = "ublk 1 3 987\n";
+        let device = Device { id: 3, cookie: 987 };
         assert_eq!(
             (Device::from_record(record.as_bytes()), device.record().as_str()),
             (Some(device), record)

@@ -194,7 +194,8 @@ fn write_large(directory: &Path, scale: &Scale) -> anyhow::Result<()> {
 }
 
 fn read_large(directory: &Path, scale: &Scale) -> anyhow::Result<()> {
-    let (path, mut chunk) = (directory.join("large"), vec![0; CHUNK_BYTES]);
+    let path = directory.join("large");
+    let mut chunk = vec![0; CHUNK_BYTES];
     let mut file = File::open(&path)?;
     (0..scale.large_mib).try_for_each(|_| file.read_exact(&mut chunk))?;
     Ok(fs::remove_file(path)?)

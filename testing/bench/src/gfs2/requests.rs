@@ -32,7 +32,8 @@ impl Trace {
         fs::create_dir(&trace.0).context("a trace")?;
         let device = directory.metadata()?.dev();
         // The kernel's internal `dev_t` has a 20-bit minor number.
-        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+        let major = rustix::fs::major(device);
+        let minor = rustix::fs::minor(device);
         trace.set(
             &format!("{EVENT}/filter"),
             &format!("connection=={}", u64::from(major) << 20 | u64::from(minor)),

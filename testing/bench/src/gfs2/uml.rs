@@ -36,7 +36,8 @@ pub fn race(
     directory: &Path,
     amount: &Scale,
 ) -> anyhow::Result<Vec<Race>> {
-    let (disk, shelf) = (directory.join("guest.img"), directory.join(format!("{emulator:?}")));
+    let disk = directory.join("guest.img");
+    let shelf = directory.join(format!("{emulator:?}"));
     File::create(&disk)?.set_len(DISK_BYTES)?;
     let mut node = Node::boot_in(emulator, segment, Host::First, &shelf, &disk)?;
     node.install_lockstep()?;

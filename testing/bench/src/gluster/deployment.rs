@@ -104,7 +104,8 @@ impl Deployment {
     /// appends the seconds for a heal and for `heal info`. With `with_client`, CPU times include the client.
     pub fn measure(&self, effort: Effort, with_client: bool) -> anyhow::Result<Vec<f64>> {
         effort.limit_mbit.map_or(Ok(()), |mbit| self.pool.limit_client(mbit))?;
-        let (mut values, mut processor_s) = (Vec::new(), 0.0);
+        let mut values = Vec::new();
+        let mut processor_s = 0.0;
         for step in STEPS {
             if let (COLD, Contender::Volume { client, .. }) = (step.before, self.contender) {
                 self.pool.run_at_client("umount /mnt/webData")?;
@@ -170,7 +171,8 @@ impl Deployment {
         ensure!(missed.trim() != "0", "the brick missed nothing while it was dead");
         let begun = Instant::now();
         self.pool.run(0, "gluster volume start webData force")?;
-        let (mut pending, mut progressed) = (missed, begun);
+        let mut pending = missed;
+        let mut progressed = begun;
         while pending.trim() != "0" {
             if begun.elapsed() > HEAL_TIME_MAX {
                 eprintln!("{} files are not healed after {HEAL_TIME_MAX:?}", pending.trim());
@@ -183,7 +185,8 @@ impl Deployment {
             std::thread::sleep(Duration::from_millis(20));
             let now_pending = self.pool.run(0, left)?;
             if now_pending != pending {
-                (pending, progressed) = (now_pending, Instant::now());
+                pending = now_pending;
+                progressed = Instant::now();
             }
         }
         Ok(begun.elapsed().as_secs_f64())

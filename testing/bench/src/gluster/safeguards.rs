@@ -97,8 +97,8 @@ fn signed_reads() -> anyhow::Result<[Figure; 2]> {
 }
 
 fn large_snapshot(effort: Effort) -> anyhow::Result<[Figure; 2]> {
-    let (pool, thousands) =
-        (Pool::joined(&[Implementation::Lockstep])?, if effort.is_quick() { 10 } else { 1000 });
+    let pool = Pool::joined(&[Implementation::Lockstep])?;
+    let thousands = if effort.is_quick() { 10 } else { 1000 };
     pool.run(
         0,
         &format!("{ON_XFS}; gluster volume create v gluster-00-servers:/srv/brick && gluster volume start v"),

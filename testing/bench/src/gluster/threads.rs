@@ -138,7 +138,8 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
 fn measure(deployment: &Deployment, workload: &Workload) -> anyhow::Result<Times> {
     let before = Times::of(deployment)?;
     seconds(deployment.pool(), &format!("{} || exit", workload.script))?;
-    let (after, count) = (Times::of(deployment)?, f64::from(workload.operations));
+    let after = Times::of(deployment)?;
+    let count = f64::from(workload.operations);
     Ok(Times {
         reactor: (after.reactor - before.reactor) / count,
         copiers: (after.copiers - before.copiers) / count,

@@ -23,7 +23,9 @@ pub fn run(mut input: &[u8]) {
         enable_quorum_lockspace: false,
         post_join_delay: Duration::from_secs(30),
     });
-    let (mut manager, mut outputs, mut actions) = (Manager::with_kernel_peers(1), Vec::new(), Vec::new());
+    let mut manager = Manager::with_kernel_peers(1);
+    let mut outputs = Vec::new();
+    let mut actions = Vec::new();
     manager.handle_request(1, ClientRequest::Join(SPACE.to_owned()), &mut outputs);
     let mut step =
         Step { now: Time::default(), manager: &mut manager, outputs: &mut outputs, actions: &mut actions };

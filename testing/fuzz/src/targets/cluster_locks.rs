@@ -8,7 +8,8 @@ const SPACE: &str = "test";
 /// Fuzz target: decodes the input as DLM packets, checks that each is unchanged by encoding and decoding, and
 /// feeds it to a lock manager that is in recovery.
 pub fn run(input: &[u8]) {
-    let (mut ours, mut out) = (Manager::new(1), Vec::new());
+    let mut ours = Manager::new(1);
+    let mut out = Vec::new();
     ours.handle_request(1, ClientRequest::Join(SPACE.to_owned()), &mut out);
     ours.apply_change(
         SPACE,
@@ -16,7 +17,8 @@ pub fn run(input: &[u8]) {
         &mut out,
     );
     for lock in 0..6 {
-        let (name, mode) = (format!("name-0{lock}").into_bytes(), Mode::ALL[lock as usize]);
+        let name = format!("name-0{lock}").into_bytes();
+        let mode = Mode::ALL[lock as usize];
         let flags = Flags::VALBLK;
         ours.handle_request(1, ClientRequest::Lock { lock, name, mode, flags, wants_bast: true }, &mut out);
     }

@@ -106,7 +106,8 @@ fn step(node: &mut Node, peer: &mut Peer, script: &mut Script<'_>) {
             node.deliver_bytes(on_meta, bytes);
         }
         12 | 13 => {
-            let (which, fails) = (script.byte(), script.byte() > 200);
+            let which = script.byte();
+            let fails = script.byte() > 200;
             node.end_disk_operation(usize::from(which), !fails);
         }
         14 => node.let_time_pass(script.byte()),
@@ -179,7 +180,8 @@ fn invented(node: &Node, script: &mut Script<'_>) -> (bool, Outgoing) {
     let request = BlockRequest { sector, block_id, blksize };
     let flags = DataFlags([256, 0, 128, 256 | 16, 256 | 32, 256 | 64, 256 | 1024, 4][number as usize % 8]);
     let data = Data { sector, block_id, seq_num: number, flags };
-    let (low, high) = (script.byte(), script.byte());
+    let low = script.byte();
+    let high = script.byte();
     let word = StateWord(u32::from(low) | u32::from(high) << 8);
     let mask = StateWord([0x1f0, 0x1e00, 3, 0x1f_ffff][number as usize % 4]);
     let of_meta = [

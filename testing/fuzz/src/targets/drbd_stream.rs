@@ -23,7 +23,9 @@ pub fn run(input: &[u8]) {
 fn read(stream: &[u8], agreed: Agreed, integrity: Option<Digest>, piece: impl Fn(usize) -> usize) -> Read {
     let mut incoming = PacketDecoder::new(agreed);
     incoming.integrity = integrity;
-    let (mut packets, mut rest, mut turn) = (Vec::new(), stream, 0);
+    let mut packets = Vec::new();
+    let mut rest = stream;
+    let mut turn = 0;
     while !rest.is_empty() {
         turn += 1;
         let space = incoming.space();

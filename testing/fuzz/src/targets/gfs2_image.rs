@@ -53,7 +53,8 @@ impl Disk {
         bytes: usize,
         mut each: impl FnMut(usize, std::ops::Range<usize>),
     ) -> io::Result<()> {
-        let (mut at, end) = (offset as usize, (offset as usize).saturating_add(bytes));
+        let mut at = offset as usize;
+        let end = (offset as usize).saturating_add(bytes);
         if end > self.below.len() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

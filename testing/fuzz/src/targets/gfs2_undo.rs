@@ -46,7 +46,9 @@ pub fn run(input: &[u8]) {
     let disk = Disk::new(vec![0; DEVICE_BYTES]);
     let first_block =
         file.get(HEADER_BYTES + FIELDS_BYTES + CHECKSUM_BYTES..).and_then(|it| it.get(..BLOCK_BYTES));
-    if let Some(superblock) = first_block.filter(|_| flags & HAS_SUPERBLOCK != 0) {
+    if let Some(superblock) = first_block
+        && flags & HAS_SUPERBLOCK != 0
+    {
         disk.write_at(superblock, SUPERBLOCK_OFFSET).expect("memory");
     }
     let before = content(&disk);

@@ -39,7 +39,8 @@ pub fn check_only_unwritten(report: &str, is_statfs_excused: bool) -> anyhow::Re
             "the resource groups' {name} counts are off by {error}, not by {expected}"
         );
     }
-    let (error, expected) = (StatfsError::of(report), StatfsError { total: 0, free: count, dinodes: -count });
+    let error = StatfsError::of(report);
+    let expected = StatfsError { total: 0, free: count, dinodes: -count };
     ensure!(is_statfs_excused || error == expected, "the statfs file has {error:?}, not {expected:?}");
     Ok(())
 }

@@ -110,7 +110,8 @@ fn same_bytes(directory: &mut TempDir) -> anyhow::Result<()> {
         let dump = theirs.drbdmeta(&["dump-md"])?;
         let from = comment(&dump, "bm_offset")?;
         let super_block = usize::try_from(comment(&dump, "md_offset")? - from)?;
-        let (mut theirs, mut ours) = (theirs.tail(from)?, ours.tail(from)?);
+        let mut theirs = theirs.tail(from)?;
+        let mut ours = ours.tail(from)?;
         for side in [&mut theirs, &mut ours] {
             side[super_block + 40..super_block + 48].fill(0);
         }

@@ -107,7 +107,8 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
             let records = Records::open(directory.join(target.name).join(name))?;
             anyhow::Ok(Runner::new(&stage, target, implementation, records, time_limit))
         };
-        let (mut ours, mut original) = (runner(Implementation::Lockstep)?, runner(Implementation::Original)?);
+        let mut ours = runner(Implementation::Lockstep)?;
+        let mut original = runner(Implementation::Original)?;
         let pending =
             tests.iter().copied().filter(|test| !options.resume || ours.records().conclusive(test).is_none());
         ours.run(pending.collect())?;

@@ -141,7 +141,8 @@ impl KernelCluster {
             node.run("mkdir -p /clustered && mount -t gfs2 -o noatime /dev/ubda /clustered")?;
         }
         self.nodes[0].run(&format!("{interop} prepare /clustered/work"))?;
-        let (khz, begun) = (self.khz, Instant::now());
+        let khz = self.khz;
+        let begun = Instant::now();
         let name = format!("{kind:?}").to_lowercase();
         on_all(&mut self.nodes, |node| {
             format!(

@@ -71,7 +71,8 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
     if selection.list || Need::All(NEEDS).missing().is_some() {
         return Ok(scenario::run_concurrently(SCENARIOS, selection, 1, |_| Ok(String::new())));
     }
-    let (original, segment) = (Fsck::original()?, Segment::enter()?);
+    let original = Fsck::original()?;
+    let segment = Segment::enter()?;
     let seeds: Range<u64> =
         selection.seeds.clone().unwrap_or(0..if selection.quick { QUICK_SEEDS } else { SEEDS });
     Ok(scenario::run_concurrently(SCENARIOS, selection, 2, |Scenario(name, source)| match source {
@@ -92,7 +93,8 @@ impl Fsck {
     pub fn original() -> anyhow::Result<Self> {
         let directory = crate::qemu::build_directory()?.join("gfs2-utils");
         fs::create_dir_all(&directory)?;
-        let (lock, stamp) = (File::open(&directory)?, directory.join("installed-by"));
+        let lock = File::open(&directory)?;
+        let stamp = directory.join("installed-by");
         lock.lock()?;
         if !fs::read_to_string(&stamp).is_ok_and(|script| script == INSTALL_SCRIPT) {
             let finished = subprocess::finish(

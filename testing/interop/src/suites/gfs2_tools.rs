@@ -325,7 +325,8 @@ struct Mounted {
 
 impl Mounted {
     fn new(scratch: &Path, image: &Path, options: &str) -> anyhow::Result<Self> {
-        let (directory, run) = (scratch.join("mounted"), scratch.join("run"));
+        let directory = scratch.join("mounted");
+        let run = scratch.join("run");
         std::fs::create_dir_all(&directory)?;
         let mounted = Self { directory, run, device: LoopDevice::bind(image)? };
         mounted.mount(options)?;
@@ -373,7 +374,8 @@ fn fsck(image: &Path, when: &str) -> anyhow::Result<()> {
 /// Runs a bash script that mounts a new file system, then checks the result with fsck.gfs2.
 fn script(scratch: &mut TempDir, script: &str) -> anyhow::Result<()> {
     const TIMEOUT: Duration = Duration::from_secs(120);
-    let (image, directory) = (image(scratch)?, scratch.path().join("mounted"));
+    let image = image(scratch)?;
+    let directory = scratch.path().join("mounted");
     std::fs::create_dir_all(&directory)?;
     let device = LoopDevice::bind(&image)?;
     let mut bash = Command::new("bash");

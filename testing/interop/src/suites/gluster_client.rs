@@ -214,7 +214,8 @@ fn grows(maker: Implementation) -> anyhow::Result<Pool> {
     let again = pool.mount("v", Implementation::Lockstep).err().map(|why| format!("{why:#}"));
     ensure!(again.is_some_and(|why| why.contains("already mounted")), "it is mounted twice");
     pool.run_at_client("mkdir -p /mnt/v/before/deep")?;
-    let (control, script) = (tempfile::NamedTempFile::new()?, tempfile::NamedTempFile::new()?);
+    let control = tempfile::NamedTempFile::new()?;
+    let script = tempfile::NamedTempFile::new()?;
     std::fs::write(control.path(), "go on")?;
     std::fs::write(script.path(), WRITER)?;
     let write = format!("cd /mnt/v; python3 {} {}", script.path().display(), control.path().display());

@@ -65,7 +65,8 @@ fn run_script(servers: Implementation, settings: &str, script: &str) -> anyhow::
     let listing =
         "cd /srv/brick; find . -path ./.glusterfs -prune -o -type f -print0 | sort -z | xargs -0 md5sum";
     let [first, second] = [0, 1].map(|number| site.run(Host::Server(number), listing));
-    let (first, second) = (first?, second?);
+    let first = first?;
+    let second = second?;
     anyhow::ensure!(first == second && first.contains("./"), "the bricks differ:\n{first}\n{second}");
     Ok(())
 }

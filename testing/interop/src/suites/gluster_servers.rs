@@ -419,7 +419,8 @@ pub(super) fn switch_under_load(
     let mut volume = Volume::start_with(&[from, from], setup)?;
     let mut written = 0;
     for number in 0..2 {
-        let (mount, stop) = (volume.mount(), AtomicBool::new(false));
+        let mount = volume.mount();
+        let stop = AtomicBool::new(false);
         written = std::thread::scope(|scope| {
             let writer = scope.spawn(|| write_lines(&mount, written, &stop));
             let exchanged = volume.switch_brick(number, to);

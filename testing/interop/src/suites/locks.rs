@@ -107,7 +107,9 @@ impl Fixture {
         let mut node = Node::boot(&self.segment, seat, &directory, &disk)?;
         let nodes: Vec<String> =
             Host::ALL.map(|seat| format!("{}:{}", node_id(seat), seat.address())).into_iter().collect();
-        let (me, id, interop) = (node_id(seat), lockspace_id(LOCKSPACE), std::env::current_exe()?);
+        let me = node_id(seat);
+        let id = lockspace_id(LOCKSPACE);
+        let interop = std::env::current_exe()?;
         node.run(&format!(
             "set -e; modprobe dlm; mount -t configfs configfs /sys/kernel/config; mkfifo /run/orders
              {{ sleep 100000 >/run/orders & }} 2>/dev/null
@@ -265,7 +267,8 @@ fn stop(kernels: &mut [&mut Kernel], ours: Option<&mut Ours>) -> anyhow::Result<
 
 /// Sets up one node with the kernel's DLM and one with Lockstep's as the members of a running lockspace.
 fn pair(fixture: &mut Fixture) -> anyhow::Result<(Kernel, Ours)> {
-    let (mut kernel, mut ours) = (fixture.kernel(Host::First)?, fixture.ours()?);
+    let mut kernel = fixture.kernel(Host::First)?;
+    let mut ours = fixture.ours()?;
     start(&mut [&mut kernel], Some(&mut ours))?;
     kernel.expect_line("joined")?;
     ensure!(matches!(ours.receive()?, ClientEvent::Joined { slot: 1.., .. }));

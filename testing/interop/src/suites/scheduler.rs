@@ -62,7 +62,8 @@ pub fn run(selection: &Selection) -> anyhow::Result<bool> {
 fn compare(seeds: Range<u64>, choice: &Choice) -> anyhow::Result<()> {
     ensure!(!seeds.is_empty(), "there are no seeds to compare");
     let simulators = Simulators::new(Judge::new(choice.packages.as_deref())?)?;
-    let (mut agreeing, mut unexpected): (u64, Vec<u64>) = (0, Vec::new());
+    let mut agreeing: u64 = 0;
+    let mut unexpected: Vec<u64> = Vec::new();
     for seed in seeds.clone() {
         let cib = generate::generate(seed, &simulators).with_context(|| format!("seed {seed}"))?;
         let difference = simulators.compare(&cib, true).with_context(|| format!("seed {seed}"))?;

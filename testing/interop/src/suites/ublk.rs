@@ -100,7 +100,8 @@ impl Stage {
         for seat in Host::ALL {
             File::create(self.disk(seat))?.set_len(DISK_BYTES)?;
         }
-        let (mut ours, mut kernel) = (self.boot_ours()?, self.boot(Emulator::UserModeLinux, Host::Second)?);
+        let mut ours = self.boot_ours()?;
+        let mut kernel = self.boot(Emulator::UserModeLinux, Host::Second)?;
         kernel.run("drbdadm create-md --force r0 && drbdadm up r0")?;
         call(&mut ours, "create")?;
         Ok([ours, kernel])

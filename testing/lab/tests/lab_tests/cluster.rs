@@ -35,7 +35,8 @@ fn a_witness_decides_between_two() {
     lab.wait_until(TIMEOUT, "a", "corosync-cfgtool -s | grep -q disconnected");
     std::thread::sleep(Duration::from_millis(4 * TOKEN_MS));
     let is_quorate = |server| lab.ssh(server, QUORATE).status == 0;
-    let (a, b) = (is_quorate("a"), is_quorate("b"));
+    let a = is_quorate("a");
+    let b = is_quorate("b");
     assert!(a != b, "a: {a}, b: {b}");
     lab.fault(&["heal"]);
     for server in ["a", "b"] {
@@ -191,7 +192,8 @@ fn a_shared_disk_decides_between_two() {
     let is_quorate = |server| lab.ssh(server, QUORATE).status == 0;
     lab.wait_until(TIMEOUT, "a", "corosync-cfgtool -s | grep -q disconnected");
     std::thread::sleep(Duration::from_millis(6 * DISK_TOKEN_MS));
-    let (a, b) = (is_quorate("a"), is_quorate("b"));
+    let a = is_quorate("a");
+    let b = is_quorate("b");
     assert!(a != b, "a: {a}, b: {b}");
     lab.fault(&["heal"]);
     for (server, _) in NODES {

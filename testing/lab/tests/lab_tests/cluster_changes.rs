@@ -43,7 +43,8 @@ fn a_reload_changes_timeouts_links_and_the_key_on_all_members_or_on_none() {
         return;
     }
     let lab = start("reload", 2, "a", "");
-    let (both, unchanged) = (["a", "b"], format!("{RING}; {STARTED}"));
+    let both = ["a", "b"];
+    let unchanged = format!("{RING}; {STARTED}");
     let before = lab.inside("a", &unchanged);
     let token = "corosync-cmapctl -q -g runtime.config.totem.token";
     edit(&lab, &["a"], "s/token: .*/token: 2000/");

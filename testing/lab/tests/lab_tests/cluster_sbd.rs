@@ -27,7 +27,8 @@ const WATCH: &str = "touch /run/watchdog && sbd -p /run/sbd.pid watch";
 const OUTLAST: &str = "sleep 9";
 
 fn prepare(name: &str, size: usize, settings: &str) -> TestLab {
-    let (lab, nodes) = (TestLab::pair(name), &NODES[..size]);
+    let lab = TestLab::pair(name);
+    let nodes = &NODES[..size];
     nodes[2..].iter().for_each(|(server, _)| lab.boot(server, &["net"]));
     cluster::configure_with_witness(&lab, nodes, None);
     for (server, _) in nodes {
@@ -91,7 +92,8 @@ fn assert_takeover(lab: &TestLab) {
     lab.wait_until(TIMEOUT, "b", WAS_RESET);
     let time_ms =
         |server, end| lab.inside(server, &format!("{end} -n 1 /root/writes")).trim().parse::<u64>().unwrap();
-    let (last, first) = (time_ms("b", "tail"), time_ms("a", "head"));
+    let last = time_ms("b", "tail");
+    let first = time_ms("a", "head");
     assert!(last < first, "b wrote until {last}, and a from {first}");
 }
 

@@ -35,7 +35,8 @@ pub fn start(name: &str, size: usize, home: &str, configuration: &str) -> TestLa
 
 /// Boots `size` servers, each with a small /var/lib of its own, the cluster's files and the agents.
 pub fn boot(name: &str, size: usize, init: &str) -> TestLab {
-    let (lab, nodes) = (TestLab::new(name), &NODES[..size]);
+    let lab = TestLab::new(name);
+    let nodes = &NODES[..size];
     lab.nova(&["network-create", "net", "10.1.0.0/24"]);
     nodes.iter().for_each(|(server, _)| lab.boot_with("This system", init, server, &["net"]));
     cluster::configure_with_witness(&lab, nodes, None);

@@ -129,7 +129,8 @@ fn down_leaves_nothing() {
     if !can_run("down_leaves_nothing") {
         return;
     }
-    let (was_alone, before) = (alone(), host());
+    let was_alone = alone();
+    let before = host();
     let lab = TestLab::new("leaves");
     populate(&lab);
     lab.nova(&["volume-create", "--display-name", "r", "--volume-type", "raw", "1"]);
@@ -147,7 +148,8 @@ fn down_leaves_nothing_of_what_was_killed() {
     if !can_run("down_leaves_nothing_of_what_was_killed") {
         return;
     }
-    let (was_alone, before) = (alone(), host());
+    let was_alone = alone();
+    let before = host();
     for (index, word) in ["server", "store", "server-init"].into_iter().enumerate() {
         let lab = TestLab::new(&format!("killed{index}"));
         populate(&lab);
@@ -170,7 +172,8 @@ fn two_labs_do_not_meet() {
     if !can_run("two_labs_do_not_meet") {
         return;
     }
-    let (a, b) = (TestLab::new("meet-a"), TestLab::new("meet-b"));
+    let a = TestLab::new("meet-a");
+    let b = TestLab::new("meet-b");
     for (lab, word) in [(&a, "first"), (&b, "second")] {
         populate(lab);
         lab.inside("one", &format!("echo {word} > /mnt/name && sync && echo {word} > /etc/name"));
@@ -249,7 +252,8 @@ fn a_lab_of_another_version_is_reported_and_removed() {
     if !can_run("a_lab_of_another_version_is_reported_and_removed") {
         return;
     }
-    let (was_alone, before) = (alone(), host());
+    let was_alone = alone();
+    let before = host();
     for (index, record) in ["lab.json", "servers", "store"].into_iter().enumerate() {
         let lab = TestLab::new(&format!("other{index}"));
         populate(&lab);

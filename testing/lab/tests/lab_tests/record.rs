@@ -25,7 +25,9 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
 /// statistics.
 fn echoes(path: &Path) -> Vec<Echo> {
     let file = std::fs::read(path).expect("a capture");
-    let (mut at, mut last_kind, mut echoes) = (0, 0, Vec::new());
+    let mut at = 0;
+    let mut last_kind = 0;
+    let mut echoes = Vec::new();
     while at < file.len() {
         let length = u32_at(&file, at + 4) as usize;
         let block = &file[at..at + length];
@@ -84,7 +86,8 @@ fn a_fault_can_be_seen_in_the_frames_at_its_time() {
         let event = events.iter().find(|event| event["event"] == kind);
         event.and_then(|event| event["at_unix_ns"].as_u64()).unwrap_or_else(|| panic!("{kind}: {events:?}"))
     };
-    let (fault, heal) = (time_of("fault"), time_of("heal"));
+    let fault = time_of("fault");
+    let heal = time_of("heal");
     let between = |echo: &&Echo| (fault..heal).contains(&echo.at_unix_ns);
     for (server, requests_to_it) in [("drbd0", false), ("drbd1", true)] {
         let echoes = echoes(&evidence.join(format!("captures/{server}-eth0.pcapng")));
@@ -167,9 +170,11 @@ fn a_mistake_writes_nothing() {
     }
     let lab = TestLab::new("mistake");
     let directory = tempfile::tempdir().expect("a directory");
-    let (full, fresh) = (directory.path(), directory.path().join("fresh"));
+    let full = directory.path();
+    let fresh = directory.path().join("fresh");
     std::fs::write(full.join("kept"), "").expect("a file");
-    let (full, fresh_path) = (full.to_str().expect("a path"), fresh.to_str().expect("a path"));
+    let full = full.to_str().expect("a path");
+    let fresh_path = fresh.to_str().expect("a path");
     lab.lab_refuses(&["record", full, "--", "true"], "is not empty");
     lab.lab_refuses(&["record", fresh_path, "--network", "storage"], "network");
     lab.lab_refuses(&["record", fresh_path, "--server", "drbd0"], "server");

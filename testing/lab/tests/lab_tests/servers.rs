@@ -95,7 +95,8 @@ fn two_labs_side_by_side() {
     if !can_run("two_labs_side_by_side") {
         return;
     }
-    let (one, two) = (TestLab::new("one"), TestLab::new("two"));
+    let one = TestLab::new("one");
+    let two = TestLab::new("two");
     for lab in [&one, &two] {
         lab.nova(&["network-create", "drbd0", "172.16.16.0/24"]);
         lab.boot("drbd0", &["drbd0"]);

@@ -181,7 +181,8 @@ fn two_servers_write_to_one_file_system_whatever_befalls_them() {
     SERVERS.iter().for_each(|server| site.wait_for_writes(server));
     site.wait_until_healthy();
     site.assert_nothing_lost();
-    let (writes, pages) = (longest_gap(&site.log("drbd0", "acked")), site.log("drbd0", "served"));
+    let writes = longest_gap(&site.log("drbd0", "acked"));
+    let pages = site.log("drbd0", "served");
     println!("drbd0 wrote nothing for {writes:?}, and served nothing for {:?}", longest_gap(&pages));
     assert!(writes < STALL_MAX && longest_gap(&pages) < STALL_MAX);
     assert_eq!(

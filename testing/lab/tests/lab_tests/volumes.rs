@@ -217,8 +217,8 @@ fn acknowledged_records_survive_cuts_in_mid_write() {
             lab.nova(&["start", "server"]);
             lab.inside("server", "e2fsck -fp /dev/xvdb >/dev/null; test $? -le 1");
             let last = lab.inside("server", "mount /dev/xvdb /mnt && tail -n 1 /mnt/log && umount /mnt");
-            let (last, acknowledged): (u32, u32) =
-                (last.trim().parse().expect("a number"), acknowledged.parse().expect("a number"));
+            let last: u32 = last.trim().parse().expect("a number");
+            let acknowledged: u32 = acknowledged.parse().expect("a number");
             assert!(
                 last >= acknowledged,
                 "{kind}: record {acknowledged} was acknowledged, {last} is the last"

@@ -87,7 +87,8 @@ fn report(text: &str) -> io::Result<()> {
 fn stamps(device: &str, seed: u64, first: u64, blocks_max: u64) -> io::Result<()> {
     let mut file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_DIRECT).open(device)?;
     let blocks = (file.seek(SeekFrom::End(0))? / BLOCK_BYTES as u64).min(blocks_max);
-    let (next, file) = (AtomicU64::new(first), &file);
+    let next = AtomicU64::new(first);
+    let file = &file;
     std::thread::scope(|scope| {
         let writers: Vec<_> = (0..THREADS)
             .map(|thread| {

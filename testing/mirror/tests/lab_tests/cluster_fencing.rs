@@ -31,7 +31,8 @@ struct Cluster {
 
 impl Cluster {
     fn start(test: &str, count: usize, configuration: &str) -> Self {
-        let (lab, nodes) = (TestLab::pair(test), &NODES[..count]);
+        let lab = TestLab::pair(test);
+        let nodes = &NODES[..count];
         nodes[2..].iter().for_each(|(server, _)| lab.boot(server, &["net"]));
         cluster::configure_with_witness(&lab, nodes, None);
         for (server, _) in nodes {

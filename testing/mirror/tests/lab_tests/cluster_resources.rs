@@ -94,9 +94,10 @@ fn a_node_without_quorum_follows_the_policy() {
          clone dbs db meta promotable=true
          location promoted-at-c dbs role=Promoted inf: c",
     );
-    let (promoted, demoted) =
-        ("grep -qx Promoted /run/Stateful-db*", "grep -qx Unpromoted /run/Stateful-db*");
-    let (runs, db_stopped) = (is_active("service"), "! ls /run/Stateful-db*");
+    let promoted = "grep -qx Promoted /run/Stateful-db*";
+    let demoted = "grep -qx Unpromoted /run/Stateful-db*";
+    let runs = is_active("service");
+    let db_stopped = "! ls /run/Stateful-db*";
     for (policy, expected) in [
         ("freeze", format!("{runs} && {promoted}")),
         ("demote", format!("! {runs} && {demoted}")),

@@ -91,7 +91,8 @@ fn discards_reach_both_disks_as_discards() {
         let before = traffic(&pair);
         lab.inside("drbd0", &format!("{command} /dev/drbd0"));
         for (before, after) in before.into_iter().zip(traffic(&pair)) {
-            let (discarded, written) = (after.0 - before.0, after.1 - before.1);
+            let discarded = after.0 - before.0;
+            let written = after.1 - before.1;
             let is_right = discarded_mib.contains(&discarded) && written_mib.contains(&written);
             assert!(is_right, "{command}: {discarded} MiB discarded, {written} MiB written");
         }

@@ -137,7 +137,8 @@ impl Server {
                 json.len()
             ))
         };
-        let (drbd, show) = ("/run/lockstep/drbd/control.sock", r#"{"show":{}}"#);
+        let drbd = "/run/lockstep/drbd/control.sock";
+        let show = r#"{"show":{}}"#;
         assert!(ask("admin", drbd, show).contains("planted-secret-from-stdin"));
         for (socket, request) in [
             (drbd, show),
@@ -237,7 +238,8 @@ impl Server {
             // The exit status is ignored, because a thread may exit meanwhile.
             let threads =
                 format!("for pid in $(pgrep -f '{pattern}'); do cat /proc/$pid/task/*/status; done");
-            let (threads, kept) = (self.lab.ssh(SERVER, &threads).text(), daemon.kept().bits() & all);
+            let threads = self.lab.ssh(SERVER, &threads).text();
+            let kept = daemon.kept().bits() & all;
             let (bounding, no_new_privs) = if daemon.runs_site_programs() { (all, 0) } else { (kept, 1) };
             for (name, expected) in
                 [("CapEff:", kept), ("CapPrm:", kept), ("CapBnd:", bounding), ("NoNewPrivs:", no_new_privs)]

@@ -306,7 +306,8 @@ fn on_stopped_bricks(servers: [&Server; 2], command: &str) {
 fn lost_daemons(a: &Server, b: &Server) {
     b.run(&format!("kill {}", b.pid("glusterd")));
     b.shows(2, &["glusterd not running", "`systemctl start glusterd`", "[volume-unmonitored]"]);
-    let (mount, glusterd) = (a.pid("gluster-mount"), a.pid("glusterd"));
+    let mount = a.pid("gluster-mount");
+    let glusterd = a.pid("glusterd");
     a.run(&format!("kill -STOP {mount}"));
     a.shows(
         2,

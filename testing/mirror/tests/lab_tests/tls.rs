@@ -233,7 +233,8 @@ fn each_port_survives_ten_thousand_connections() {
         "drbd1",
         "python3 /root/flood.py 172.16.16.4 7788 'drbdadm connect r0 && drbdadm wait-connect r0'",
     );
-    let (grown_kib, logged) = (peak_kib() - before.0, log_lines() - before.1);
+    let grown_kib = peak_kib() - before.0;
+    let logged = log_lines() - before.1;
     println!("the daemons have grown by {grown_kib} KiB, and logged {logged} lines");
     assert!(grown_kib < 32 << 10 && logged < 200);
 }

@@ -27,7 +27,8 @@ fn start_writers(pair: &Pair, resource: &str) {
     pair.mirror(&resource.replace("cram-hmac-alg", "allow-two-primaries; cram-hmac-alg"));
     pair.lab.inside("drbd1", "drbdadm primary r0");
     for (part, server) in SERVERS.into_iter().enumerate() {
-        let (first, last) = (part * BLOCKS_PER_SERVER, (part + 1) * BLOCKS_PER_SERVER - 1);
+        let first = part * BLOCKS_PER_SERVER;
+        let last = (part + 1) * BLOCKS_PER_SERVER - 1;
         let write =
             "printf '%4096d' $i | dd of=/dev/drbd0 bs=4k seek=$i iflag=fullblock oflag=direct conv=fsync";
         let writer = format!(

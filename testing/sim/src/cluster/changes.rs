@@ -42,7 +42,8 @@ pub fn run(world: &mut World) {
 
 /// Replaces a daemon by its successor, which takes up to three tokens to start.
 fn upgrade(world: &mut World) {
-    let (at, token) = (random_machine(world), world.config.token.as_nanos() as u64);
+    let at = random_machine(world);
+    let token = world.config.token.as_nanos() as u64;
     world.run_for(world.pause_left(at).unwrap_or_default());
     world.drive_node(at, Event::Pause(true));
     world.run_for(token / 2);
@@ -73,7 +74,8 @@ fn lose_nodes(world: &mut World) {
     }
     // Machines that were fenced may have a boot pending.
     world.run_for(20 * S);
-    let (token, restarts) = (world.config.token.as_nanos() as u64, world.rng.chance(50));
+    let token = world.config.token.as_nanos() as u64;
+    let restarts = world.rng.chance(50);
     let survivors: Vec<usize> = world.nodes().filter(|_| world.rng.chance(60)).collect();
     let Some(&first) = survivors.first() else { return };
     world.nodes().filter(|at| restarts || !survivors.contains(at)).for_each(|at| world.power_off(at));
@@ -134,6 +136,7 @@ fn change_token(world: &mut World) {
 }
 
 fn change_votes(world: &mut World) {
-    let (node, votes) = (world.rng.within(1, world.machines.len() as u64) as u32, world.rng.pick(&[1, 2, 9]));
+    let node = world.rng.within(1, world.machines.len() as u64) as u32;
+    let votes = world.rng.pick(&[1, 2, 9]);
     change(world, |config| _ = config.rule.votes.insert(node, votes));
 }

@@ -54,7 +54,8 @@ pub fn power_cut_all(world: &mut impl Faulty) {
 
 /// Freezes a random machine, for less or more than a token timeout.
 pub fn pause(world: &mut impl Faulty) {
-    let (at, token) = (random_machine(world), world.token_ns());
+    let at = random_machine(world);
+    let token = world.token_ns();
     let ns = world.rng().within(token / 4, token * 4);
     world.pause(at, ns);
 }
@@ -72,7 +73,9 @@ pub fn partition(world: &mut impl Faulty) {
 
 /// Drops all packets from, or all packets to, one random machine.
 pub fn cut_one_way(world: &mut impl Faulty) {
-    let (at, leaves, count) = (random_machine(world), world.rng().chance(50), world.machine_count());
+    let at = random_machine(world);
+    let leaves = world.rng().chance(50);
+    let count = world.machine_count();
     world.trace(|| format!("nothing {} {at}", if leaves { "leaves" } else { "reaches" }));
     world.change_network(|network| {
         (0..count).for_each(|other| if leaves { network.cut(at, other) } else { network.cut(other, at) });
@@ -81,7 +84,8 @@ pub fn cut_one_way(world: &mut impl Faulty) {
 
 /// Cuts the link between two random machines, which both still reach all others.
 pub fn cut_one_link(world: &mut impl Faulty) {
-    let (a, b) = (random_machine(world), random_machine(world));
+    let a = random_machine(world);
+    let b = random_machine(world);
     world.trace(|| format!("the link between {a} and {b} is cut"));
     world.change_network(|network| {
         network.cut(a, b);

@@ -222,7 +222,8 @@ impl World {
         machine.incarnation = incarnation;
         machine.paused_until = 0;
         machine.write_lease = Default::default();
-        (machine.has_written, machine.is_evicted) = (false, false);
+        machine.has_written = false;
+        machine.is_evicted = false;
         machine.timer_at = 0;
         if at == WITNESS_AT && self.disk.is_some() {
             // A witness disk needs no machine.
@@ -254,11 +255,13 @@ impl World {
     }
 
     fn read_disk(&mut self, at: usize) {
-        let (began, incarnation) = (self.machines[at].now(), self.machines[at].incarnation);
+        let began = self.machines[at].now();
+        let incarnation = self.machines[at].incarnation;
         if self.machines[at].node().is_none() {
             return;
         }
-        let (found, delay) = (self.disk.unwrap_or_default(), self.disk_latency());
+        let found = self.disk.unwrap_or_default();
+        let delay = self.disk_latency();
         self.schedule(delay, WorldEvent::DiskDone { at, incarnation, began, written: None, found });
     }
 
@@ -270,11 +273,12 @@ impl World {
         found: LeaseRecord,
     ) {
         let machine = &mut self.machines[at];
-        let (now, incarnation) = (machine.now(), machine.incarnation);
+        let now = machine.now();
+        let incarnation = machine.incarnation;
         let has_lease = machine.writes_in().is_some();
         let Daemon::Node(node) = &machine.daemon else { return };
-        let (view, lease) =
-            (node.view(), machine.disk_lease.as_mut().expect("every node has one with a disk"));
+        let view = node.view();
+        let lease = machine.disk_lease.as_mut().expect("every node has one with a disk");
         let (write, vote) = match written {
             Some(record) => (None, lease.handle_write(record, now, view)),
             None => lease.handle_read(began, now, found, view, 0),
@@ -286,7 +290,8 @@ impl World {
             self.drive_node(at, Event::Heartbeat(vote));
         }
         if let Some(record) = write {
-            let (there, back) = (self.disk_latency(), self.disk_latency());
+            let there = self.disk_latency();
+            let back = self.disk_latency();
             self.schedule(there, WorldEvent::DiskWriteLands(record));
             self.schedule(
                 there + back,
@@ -312,7 +317,8 @@ impl World {
         }
         self.trace(|| format!("{} fences {}", by.0, target.node));
         self.power_off(target.node as usize);
-        let (answer, boot) = (self.rng.within(MS, 100 * MS), self.rng.within(100 * MS, 20 * S));
+        let answer = self.rng.within(MS, 100 * MS);
+        let boot = self.rng.within(100 * MS, 20 * S);
         self.schedule(answer, WorldEvent::Fenced { by, target });
         self.schedule(boot, WorldEvent::Boots { at: target.node as usize });
     }
@@ -343,7 +349,8 @@ impl World {
     /// Passes an event to a node's state machine, performs its actions and checks the invariants.
     pub fn drive_node(&mut self, at: usize, event: Event) {
         let machine = &mut self.machines[at];
-        let (now, incarnation) = (machine.now(), machine.incarnation);
+        let now = machine.now();
+        let incarnation = machine.incarnation;
         let Daemon::Node(node) = &mut machine.daemon else { return };
         let before = node.view().clone();
         let mut actions = Vec::new();
@@ -355,7 +362,8 @@ impl World {
             std::mem::replace(&mut machine.persisted_view, node.last_write_view()) != node.last_write_view();
         let permitted_view =
             (is_new_view && node.last_write_view() == node.view().id).then(|| node.view().clone());
-        let (deadline, may_fence) = (node.deadline(), node.may_fence());
+        let deadline = node.deadline();
+        let may_fence = node.may_fence();
         let due = machine.clock.world_time_of(deadline).max(self.now.get() + 1);
         if machine.timer_at != due {
             machine.timer_at = due;
@@ -382,7 +390,8 @@ impl World {
                     });
                     if was_evicted {
                         let machine = &mut self.machines[at];
-                        (machine.has_written, machine.is_evicted) = (false, false);
+                        machine.has_written = false;
+                        machine.is_evicted = false;
                     }
                     if may_fence {
                         self.fence_lost(at, &before, &view);
@@ -447,7 +456,8 @@ impl World {
             let incarnation = self.machines[outsider].incarnation;
             let is_inside = later.members.contains(&Member { node: outsider as u32, incarnation });
             if !is_inside {
-                let (mine, theirs) = (format_view(mine), format_view(theirs));
+                let mine = format_view(mine);
+                let theirs = format_view(theirs);
                 self.fault = Some(format!("{at} may write in {mine}, and {other} in {theirs}"));
                 return;
             }

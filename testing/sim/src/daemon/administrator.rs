@@ -29,7 +29,8 @@ fn bound(world: &World) -> u64 {
 
 /// Runs until all resources work. Returns what still does not after `ns`.
 fn await_service(world: &mut World, nodes: &[usize], ns: u64) -> Option<String> {
-    let (since, end) = (world.time(), world.time() + ns);
+    let since = world.time();
+    let end = world.time() + ns;
     let locks_since = world.workload.plan.has_lock_users.then_some(since);
     loop {
         let nodes = Vec::from_iter(nodes.iter().copied().filter(|at| !world.kept_off.contains(at)));
@@ -45,7 +46,8 @@ fn await_service(world: &mut World, nodes: &[usize], ns: u64) -> Option<String> 
 /// of the node `adviser` is followed.
 pub fn expect_service(world: &mut World, nodes: &[usize], adviser: Option<usize>) {
     let patience = adviser.map_or(bound(world), |_| PATIENCE_NS + 5 * world.token_ns());
-    let (mut outage, mut followed) = (await_service(world, nodes, patience), Vec::new());
+    let mut outage = await_service(world, nodes, patience);
+    let mut followed = Vec::new();
     for at in std::iter::repeat_n(adviser, ADVICE_ROUNDS).flatten() {
         if outage.is_some() && world.fault.is_none() {
             // A node that is sick without the others noticing says so itself.
@@ -169,7 +171,8 @@ pub fn configure(world: &mut World, at: usize, statement: &str) {
     else {
         return fail(world, format!("{at} gives no status"));
     };
-    let (mut cib, mut sources) = (Element::parse(&status.cib).expect("the CIB is valid"), Sources::new());
+    let mut cib = Element::parse(&status.cib).expect("the CIB is valid");
+    let mut sources = Sources::new();
     let file = sources.add("change".as_ref(), statement.to_owned()).expect("the text is small");
     crm::update(&mut cib, crm::read(&sources, file).expect("the syntax is right")).expect("ids are unique");
     let epoch = cib.get("epoch").and_then(|epoch| epoch.parse().ok()).unwrap_or_default();
@@ -209,7 +212,8 @@ pub fn restore(world: &mut World) {
     world.rack.power_switch.with(|switch| switch.failure_percent = 0);
     world.rack.quorum_disk_stall_ns.with(|stall| *stall = 0);
     world.kept_off.clear();
-    let (nodes, end) = (world.layout.nodes.clone(), world.time() + 2 * bound(world));
+    let nodes = world.layout.nodes.clone();
+    let end = world.time() + 2 * bound(world);
     while world.fault.is_none() {
         for at in 0..world.machine_count() {
             world.rack.machine(at, |machine| machine.disk_fault = None);

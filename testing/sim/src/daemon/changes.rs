@@ -114,7 +114,8 @@ fn add_node(world: &mut World) {
 /// The node stops or dies, and is dropped or replaced by one with another name.
 fn remove_node(world: &mut World) {
     let at = random_node(world);
-    let (rest, is_dead) = (others(world, at), world.rng.chance(50));
+    let rest = others(world, at);
+    let is_dead = world.rng.chance(50);
     world.workload.services.protect(&rest, false);
     if is_dead {
         confirm_off(world, rest[0], &[at]);
@@ -133,7 +134,8 @@ fn remove_node(world: &mut World) {
 }
 
 fn restart_each_node(world: &mut World) {
-    let (token_ms, nodes) = (world.rng.pick(&[500, 1000, 2000, 3000]), world.layout.nodes.clone());
+    let token_ms = world.rng.pick(&[500, 1000, 2000, 3000]);
+    let nodes = world.layout.nodes.clone();
     // A quorum disk gives no vote while the settings differ, and a pair needs it during each restart.
     if world.layout.witness != Some(WitnessKind::Disk) {
         distribute(world, Layout { token_ms, ..world.layout.clone() });
@@ -158,7 +160,9 @@ fn upgrade_each_node(world: &mut World) {
         let plan = world.workload.plan;
         let may_be_refused =
             plan.has_lock_users || plan.fencing == Fencing::Watchdog && world.layout.nodes.len() == 2;
-        if let Some(why) = refusal.filter(|_| !may_be_refused) {
+        if let Some(why) = refusal
+            && !may_be_refused
+        {
             fail(world, format!("the upgrade of {at} is refused: {why}"));
         }
         world.run_for(3 * world.token_ns());
@@ -171,7 +175,8 @@ fn restart_in_maintenance(world: &mut World) {
         return;
     }
     let at = random_node(world);
-    let (rest, database) = (others(world, at), world.workload.services.database_node());
+    let rest = others(world, at);
+    let database = world.workload.services.database_node();
     world.workload.services.protect(&rest, true);
     configure(world, at, "property maintenance-mode=true");
     stop_daemon(world, at);
@@ -203,7 +208,8 @@ fn put_in_standby(world: &mut World) {
 }
 
 fn fence_on_request(world: &mut World) {
-    let (at, by) = (random_node(world), random_node(world));
+    let at = random_node(world);
+    let by = random_node(world);
     let rest = others(world, at);
     world.workload.services.protect(&rest, false);
     let refusal = tell(world, by, manager::Request::Fence { node: node_name(at) });

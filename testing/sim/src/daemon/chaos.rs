@@ -47,7 +47,8 @@ pub fn run(world: &mut World) {
 }
 
 fn crash_daemon(world: &mut World) {
-    let (at, delay) = (random_node(world), world.rng.pick(&[100 * MS, 5 * S]));
+    let at = random_node(world);
+    let delay = world.rng.pick(&[100 * MS, 5 * S]);
     world.kill(at);
     world.boot_after(delay, at);
 }
@@ -67,7 +68,8 @@ fn fail_disk(world: &mut World) {
 }
 
 fn filter_port(world: &mut World) {
-    let (at, port) = (random_node(world), world.rng.pick(&[super::sickness::CLUSTER_PORT, DLM_PORT]));
+    let at = random_node(world);
+    let port = world.rng.pick(&[super::sickness::CLUSTER_PORT, DLM_PORT]);
     let [drops_incoming, drops_outgoing, drops_local] = [70, 70, 50].map(|percent| world.rng.chance(percent));
     let filter = Filter { at, port, drops_incoming, drops_outgoing, drops_local };
     world.trace(|| format!("{filter:?}"));
@@ -75,7 +77,8 @@ fn filter_port(world: &mut World) {
 }
 
 fn break_connections(world: &mut World) {
-    let (at, port) = (random_node(world), world.rng.pick(&[super::sickness::CLUSTER_PORT, DLM_PORT]));
+    let at = random_node(world);
+    let port = world.rng.pick(&[super::sickness::CLUSTER_PORT, DLM_PORT]);
     world.sever(at, port);
 }
 
@@ -87,13 +90,15 @@ fn break_database(world: &mut World) {
 
 fn break_devices(world: &mut World) {
     world.trace(|| "the power switch and the quorum disk become unreliable".into());
-    let (failure_percent, stall_ns) = (world.rng.pick(&[60, 100]), 4 * world.token_ns());
+    let failure_percent = world.rng.pick(&[60, 100]);
+    let stall_ns = 4 * world.token_ns();
     world.rack.power_switch.with(|switch| switch.failure_percent = failure_percent);
     world.rack.quorum_disk_stall_ns.with(|stall| *stall = stall_ns);
 }
 
 fn request_fencing(world: &mut World) {
-    let (at, by) = (random_node(world), random_node(world));
+    let at = random_node(world);
+    let by = random_node(world);
     world.trace(|| format!("{by} is told to fence {at}"));
     world.rack.spawn_in_daemon(by, move |daemon| {
         _ = daemon.handle_resource_request(Request::Fence { node: node_name(at) })

@@ -93,7 +93,9 @@ impl LockUsers {
         let Some(socket) = rack.connect_to_lock_manager(at) else { return };
         let user = Arc::new(User { socket, state: Shared::default() });
         self.0.with(|users| users.insert(at, Arc::clone(&user)));
-        let (users, rack, own) = (Arc::clone(self), Arc::clone(rack), Arc::clone(&user));
+        let users = Arc::clone(self);
+        let rack = Arc::clone(rack);
+        let own = Arc::clone(&user);
         spawn("lock user", move || {
             users.work(&rack, at, &own);
             own.state.with(|state| state.has_ended = true);
@@ -107,8 +109,9 @@ impl LockUsers {
 
     /// Returns when the connection ends. The renewals of the write lease serve as a timer.
     fn work(&self, rack: &Rack, at: usize, user: &User) -> Option<()> {
-        let (mut events, mut lock, mut due_ns) =
-            (BufReader::new(SocketIo(Arc::clone(&user.socket))), 0, None);
+        let mut events = BufReader::new(SocketIo(Arc::clone(&user.socket)));
+        let mut lock = 0;
+        let mut due_ns = None;
         user.send(&ClientRequest::Join("shared".to_owned()))?;
         loop {
             match frame::decode("event", &frame::receive(&mut events, "event", None).ok()?).ok()? {

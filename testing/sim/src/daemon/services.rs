@@ -99,7 +99,8 @@ impl Services {
     pub fn break_database(&self, resists_stop: bool) -> Option<usize> {
         self.state.with(|state| {
             let (at, instance) = state.of(DATABASE).next()?;
-            (instance.is_broken, instance.resists_stop) = (true, resists_stop);
+            instance.is_broken = true;
+            instance.resists_stop = resists_stop;
             Some(at)
         })
     }
@@ -201,7 +202,8 @@ impl Services {
 
 impl Agents for Services {
     fn run(&self, rack: &Arc<Rack>, at: usize, call: &Call) -> Outcome {
-        let (id, action) = (primitive_id(&call.resource), call.action.as_str());
+        let id = primitive_id(&call.resource);
+        let action = call.action.as_str();
         if let Err(why) = self
             .state
             .with(|state| self.begin(state, at, id, action).and_then(|()| state.check_mirrors(rack)))

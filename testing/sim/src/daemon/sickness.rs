@@ -51,7 +51,8 @@ const SICKNESSES: [Sickness; 16] = [
 
 /// One node falls sick, and the database fails twice meanwhile. It must be recovered each time.
 pub fn afflict_one_node(world: &mut World) {
-    let (sickness, plan) = (world.rng.pick(&SICKNESSES), world.workload.plan);
+    let sickness = world.rng.pick(&SICKNESSES);
+    let plan = world.workload.plan;
     let is_about_database =
         matches!(sickness, Sickness::StopFails | Sickness::LeavesUnheard | Sickness::UpgradesUnwatched);
     let sick = world
@@ -166,7 +167,8 @@ fn restart_with(world: &mut World, at: usize, layout: Layout) {
 
 /// All machines lose power, or stop in order, and only some nodes come back.
 pub fn restart_without_some_nodes(world: &mut World) {
-    let (survivor, is_orderly) = (random_node(world), world.rng.chance(30));
+    let survivor = random_node(world);
+    let is_orderly = world.rng.chance(30);
     world.trace(|| "the whole cluster goes down".into());
     if is_orderly {
         world.layout.nodes.iter().for_each(|at| _ = world.rack.spawn_in_daemon(*at, Daemon::leave));

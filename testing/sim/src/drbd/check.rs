@@ -55,7 +55,8 @@ pub fn disks_are_identical(a: &Node, b: &Node) -> Result<(), Fault> {
     if a.size_sectors != b.size_sectors {
         return Err(("disks_are_identical", format!("sizes {} and {}", a.size_sectors, b.size_sectors)));
     }
-    let (a, b) = (data(a), data(b));
+    let a = data(a);
+    let b = data(b);
     if a == b {
         return Ok(());
     }
@@ -109,7 +110,8 @@ pub fn state_is_legal(s: &State) -> Result<(), Fault> {
     if connected && matches!(s.disk, D::Outdated | D::Consistent) && !prepares {
         return wrong("Outdated and Consistent end with the connection");
     }
-    let (source, target) = ((D::UpToDate, D::Inconsistent), (D::Inconsistent, D::UpToDate));
+    let source = (D::UpToDate, D::Inconsistent);
+    let target = (D::Inconsistent, D::UpToDate);
     let expected = match s.conn {
         C::SyncSource | C::PausedSyncS => Some(source),
         C::SyncTarget => Some(target),

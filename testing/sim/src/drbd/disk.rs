@@ -180,7 +180,9 @@ impl Disk {
     pub fn finish(&mut self, number: u64, rng: &mut Rng) -> Option<Result<Option<Buffer>, IoFault>> {
         let (kind, op) = self.in_flight.remove(&number)?;
         if self.failures.strike(kind, rng) {
-            if let Some(change) = change_of(op).filter(|_| rng.chance(50)) {
+            if let Some(change) = change_of(op)
+                && rng.chance(50)
+            {
                 self.tear(&change, rng);
             }
             return Some(Err(IoFault));

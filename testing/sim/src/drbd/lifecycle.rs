@@ -84,7 +84,8 @@ impl World {
         };
         let found = attach::read_superblock(&mut read, Placement::Internal, size, size).and_then(
             |(superblock, layout)| {
-                let (place, sizes) = (Placement::Internal, DiskSizes::of_one(size));
+                let place = Placement::Internal;
+                let sizes = DiskSizes::of_one(size);
                 attach::read_disk_state(&mut read, superblock, place, sizes, &layout, 512, 4096)
                     .map(|found| (found, layout))
             },
@@ -118,7 +119,8 @@ impl World {
         self.nodes[node].split_brain = false;
         self.nodes[node].split_brain_solved = false;
         self.discarding |= discard_my_data;
-        let (local, peer) = (self.nodes[node].address, self.nodes[1 - node].address);
+        let local = self.nodes[node].address;
+        let peer = self.nodes[1 - node].address;
         let options = self.plan.net.clone();
         let connect_params = ConnectParams { discard_my_data, tentative: false };
         self.run_command(node, AdminCommand::Connect { local, peer, options, connect_params })
@@ -145,7 +147,8 @@ impl World {
             Some(_) if other_serves => {}
             Some(model) => model.fail_over_to(node),
             None => {
-                let (sectors, former) = (self.nodes[node].size_sectors, self.former_content(node));
+                let sectors = self.nodes[node].size_sectors;
+                let former = self.former_content(node);
                 self.model = Some(Model::new(sectors, former, node));
             }
         }

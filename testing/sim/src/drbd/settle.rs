@@ -92,7 +92,8 @@ impl World {
         }
         self.expect(check::disks_are_identical(&self.nodes[0], &self.nodes[1]));
         if self.found_altered > self.altered {
-            let (found, altered) = (self.found_altered, self.altered);
+            let found = self.found_altered;
+            let altered = self.altered;
             self.expect(Err(("only_what_changed_is_refused", format!("{altered} changed, {found} refused"))));
         }
         for node in 0..2 {

@@ -94,7 +94,8 @@ impl World {
 
     pub(crate) fn sends(&mut self, node: usize, socket: SocketId, head: Vec<u8>, data: Option<Chunk>) {
         let Some(&(connection, side)) = self.nodes[node].sockets.get(&socket) else { return };
-        let (mut head, mut data) = (head, data);
+        let mut head = head;
+        let mut data = data;
         if self.plan.altered_per_10000 != 0 {
             self.alter(node, &mut head, &mut data);
         }

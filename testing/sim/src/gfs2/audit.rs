@@ -68,7 +68,8 @@ impl Audit<'_> {
     }
 
     fn check_file(&mut self, file: &Inode) -> Result<(), Damage> {
-        let (size, mode) = (file.dinode.size.get(), file.dinode.mode.get());
+        let size = file.dinode.size.get();
+        let mode = file.dinode.mode.get();
         let bytes = self.reader.read_prefix(file, cells::offset_of(CELLS))?;
         cells::read_attributes(self.history, self.call, tag_of(file), size, mode).map_err(Damage)?;
         cells::read_data(self.history, self.call, tag_of(file), 0, &bytes).map_err(Damage)

@@ -103,7 +103,8 @@ impl Disk {
 
     fn apply(&mut self, request: &Request) {
         self.counter += 1;
-        let (by, blocks) = (request.by, self.image.blocks(request.offset, request.change.length()));
+        let by = request.by;
+        let blocks = self.image.blocks(request.offset, request.change.length());
         for addr in blocks {
             let before = self.image.content(addr);
             if matches!(request.change, Change::Discard(_)) {

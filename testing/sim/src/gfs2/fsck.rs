@@ -74,7 +74,8 @@ pub fn check_quotas(reader: &Reader<'_>) -> Result<(), Damage> {
             changes.extend(records.filter_map(|record| QuotaChange::read_from_bytes(record).ok()));
         }
     }
-    let (file, inodes) = (reader.system_file("quota")?, inodes(reader)?);
+    let file = reader.system_file("quota")?;
+    let inodes = inodes(reader)?;
     for id in USERS.into_iter().flat_map(|user| [QuotaId::User(user), QuotaId::Group(user)]) {
         let record = reader.bytes(&file, id.offset(), size_of::<Quota>())?;
         let synced = Quota::read_from_bytes(&record).map_or(0, |quota| quota.value.get());
@@ -83,8 +84,8 @@ pub fn check_quotas(reader: &Reader<'_>) -> Result<(), Damage> {
         let owned = inodes
             .values()
             .filter(|dinode| id == QuotaId::User(dinode.uid.get()) || id == QuotaId::Group(dinode.gid.get()));
-        let (usage, blocks) =
-            (synced + unsynced - QUOTA_BASE as i64, owned.map(|dinode| dinode.blocks.get()).sum::<u64>());
+        let usage = synced + unsynced - QUOTA_BASE as i64;
+        let blocks = owned.map(|dinode| dinode.blocks.get()).sum::<u64>();
         if usage != blocks as i64 {
             return Err(Damage(format!("the usage of {id:?} is {usage}, but should be {blocks}")));
         }
@@ -94,7 +95,8 @@ pub fn check_quotas(reader: &Reader<'_>) -> Result<(), Damage> {
 
 /// All inodes below the root, by address.
 fn inodes(reader: &Reader<'_>) -> Result<BTreeMap<u64, Dinode>, Damage> {
-    let (mut inodes, mut pending) = (BTreeMap::new(), vec![reader.superblock.root_dir]);
+    let mut inodes = BTreeMap::new();
+    let mut pending = vec![reader.superblock.root_dir];
     while let Some(inum) = pending.pop() {
         let inode = reader.inode(inum.addr.get())?;
         if inodes.insert(inode.addr, inode.dinode).is_none() && inode.dinode.is_directory() {

@@ -52,7 +52,8 @@ impl LockWatch {
         let mount = link.initiator.mount;
         let (id, wanted, flags, lvb): (LockId, Mode, Flags, &Lvb) = match request {
             ClientRequest::Lock { lock, name, flags, .. } => {
-                let (id, name): (LockId, Rc<[u8]>) = ((mount, *lock), name[..].into());
+                let id: LockId = (mount, *lock);
+                let name: Rc<[u8]> = name[..].into();
                 let lock =
                     Lock { link: Arc::clone(link), id, mode: Mode::Nl, reads_lvb: flags.has(Flags::VALBLK) };
                 self.resources.entry(Rc::clone(&name)).or_default().locks.push(lock);

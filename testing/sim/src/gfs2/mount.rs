@@ -59,7 +59,8 @@ fn run_workers(session: &Rc<Session>, is_read_only: bool, rng: &mut Rng) -> Comm
     let running = Rc::new(Cell::new(session.site.plan.workers));
     for _ in 0..running.get() {
         let worker = Worker::new(Rc::clone(session), is_read_only, Rng::new(rng.next(), 0));
-        let (session, running) = (Rc::clone(session), Rc::clone(&running));
+        let session = Rc::clone(session);
+        let running = Rc::clone(&running);
         spawn("worker", move || {
             worker.run();
             running.set(running.get() - 1);

@@ -84,7 +84,8 @@ impl World {
         let site = Arc::clone(&self.workload.site);
         site.history.with(|history| history.add_mount(Arc::clone(&link)));
         site.trace(&link, || "starts".to_owned());
-        let (own, rng) = (Arc::clone(&link), Rng::new(self.workload.rng.next(), 31));
+        let own = Arc::clone(&link);
+        let rng = Rng::new(self.workload.rng.next(), 31);
         let name = format!("mount {} on {at}", link.initiator.mount);
         let permille = self.rack.machine(at, |machine| machine.clock_permille);
         let supervisor: Rc<Supervisor> = Rc::default();
@@ -102,7 +103,9 @@ impl World {
             self.rack.add_lock_client(at, Arc::new(LockSocket::new(Arc::clone(site), link.lifeline())));
         }
         let name = format!("server of mount {} on {at}", link.initiator.mount);
-        let (site, link, supervisor) = (Arc::clone(site), Arc::clone(link), Rc::clone(supervisor));
+        let site = Arc::clone(site);
+        let link = Arc::clone(link);
+        let supervisor = Rc::clone(supervisor);
         let rng = Rng::new(rng.next(), 32);
         let main = move || mount::server::main(&site, &link, &supervisor, rng);
         *server =
@@ -123,8 +126,8 @@ impl World {
         site.disk.with(|disk| disk.complete_all(at));
         drop(supervisor.detach());
         self.scheduler.kill(server);
-        let (delay, link): (u64, Arc<Link>) =
-            (rng.pick(&[100 * US, 5 * MS, 5 * MS, 300 * MS, 3 * S]), Arc::clone(link));
+        let delay: u64 = rng.pick(&[100 * US, 5 * MS, 5 * MS, 300 * MS, 3 * S]);
+        let link: Arc<Link> = Arc::clone(link);
         self.schedule(delay, WorldEvent::Workload(Event::Restarts(link)));
     }
 

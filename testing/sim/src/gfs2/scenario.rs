@@ -72,7 +72,8 @@ pub fn run(world: &mut World) {
         world.boot_after(delay, at);
     }
     world.layout.nodes.clone().into_iter().for_each(|at| world.mount_after(0, at));
-    let (token, failure_percent) = (world.token_ns(), world.rng.pick(&[0, 0, 60]));
+    let token = world.token_ns();
+    let failure_percent = world.rng.pick(&[0, 0, 60]);
     world.rack.power_switch.with(|switch| switch.failure_percent = failure_percent);
     world.rack.quorum_disk_stall_ns.with(|stall| *stall = 4 * token);
     if world.rng.chance(15) {
@@ -141,7 +142,8 @@ fn run_events(world: &mut World, token: u64) {
 
 /// Runs until shortly after a mount was told to recover journals.
 fn run_into_recovery(world: &mut World, token: u64) {
-    let (recoveries, mounts) = (world.workload.recoveries, world.workload.started_mounts);
+    let recoveries = world.workload.recoveries;
+    let mounts = world.workload.started_mounts;
     let waits_for_mount = world.rng.chance(30);
     world.run_until(4 * token, |world| {
         world.workload.recoveries > recoveries || waits_for_mount && world.workload.started_mounts > mounts
@@ -189,7 +191,8 @@ fn kill_mount(world: &mut World) {
 
 /// Makes a random mount get I/O errors, so that it withdraws.
 fn fail_disk(world: &mut World) {
-    let (at, fault) = (random_node(world), world.rng.pick(&[DiskFault::NextWrite, DiskFault::AllRequests]));
+    let at = random_node(world);
+    let fault = world.rng.pick(&[DiskFault::NextWrite, DiskFault::AllRequests]);
     world.workload.mounts[at].iter().for_each(|mount| mount.link.set_disk_fault(Some(fault)));
 }
 
@@ -325,7 +328,8 @@ fn trace_state(world: &mut World) {
             world.ask(at, |daemon| daemon.handle_lock_request(Request::Resources(LOCKSPACE.to_owned())));
         let Some(Reply::Resources(resources)) = locks else { continue };
         for resource in resources {
-            let (name, master) = (String::from_utf8_lossy(&resource.name), resource.master);
+            let name = String::from_utf8_lossy(&resource.name);
+            let master = resource.master;
             world.trace(|| format!("{at}: {name}, master {master:?}: {:?}", resource.locks));
         }
     }

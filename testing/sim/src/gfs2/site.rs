@@ -92,14 +92,16 @@ impl Site {
     /// Ends the run because a mount has violated an invariant.
     pub fn fail(&self, link: &Link, what: &str) {
         if !link.is_killed() {
-            let (node, mount) = (link.initiator.node, link.initiator.mount);
+            let node = link.initiator.node;
+            let mount = link.initiator.mount;
             self.notify(Notice::Fault(format!("mount {mount} on {node} {what}")));
         }
     }
 
     pub fn trace(&self, link: &Link, what: impl FnOnce() -> String) {
         if self.is_tracing && !link.is_killed() {
-            let (node, mount) = (link.initiator.node, link.initiator.mount);
+            let node = link.initiator.node;
+            let mount = link.initiator.mount;
             println!("{:10.3} ms  mount {mount} on {node} {}", now_ns() as f64 / 1e6, what());
         }
     }

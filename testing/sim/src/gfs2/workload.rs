@@ -158,7 +158,8 @@ impl Worker {
             Kind::Mkdir => self.create(FileType::Directory),
             Kind::Link => session.link(&self.file()?, (&self.directory()?, self.name())).map(drop),
             Kind::Unlink => {
-                let (directory, name) = (self.directory()?, self.name());
+                let directory = self.directory()?;
+                let name = self.name();
                 session.unlink((&directory, name), &session.lookup((&directory, name))?.ok_or(Errno::NOENT)?)
             }
             Kind::Rename => self.rename(),
@@ -213,7 +214,8 @@ impl Worker {
     }
 
     fn cells(&mut self, length_max: u32) -> Range<u32> {
-        let (first, length_max) = (self.cell(), self.rng.pick(&[1, length_max, length_max]));
+        let first = self.cell();
+        let length_max = self.rng.pick(&[1, length_max, length_max]);
         first..(first + 1 + self.rng.below(length_max.into()) as u32).min(CELLS)
     }
 
@@ -238,7 +240,9 @@ impl Worker {
         if !self.open_files.is_empty() && self.rng.chance(60) {
             return Ok(self.open_files[self.rng.below(self.open_files.len() as u64) as usize].clone());
         }
-        let (directory, name, user) = (self.directory()?, self.name(), self.user());
+        let directory = self.directory()?;
+        let name = self.name();
+        let user = self.user();
         let file = match self.session.lookup((&directory, name))? {
             Some(found) if found.is_directory => return Err(Errno::ISDIR),
             Some(found) => found,
@@ -262,13 +266,17 @@ impl Worker {
     }
 
     fn create(&mut self, kind: FileType) -> Outcome {
-        let (directory, name, user) = (self.directory()?, self.name(), self.user());
+        let directory = self.directory()?;
+        let name = self.name();
+        let user = self.user();
         self.session.create((&directory, name), kind, user).map(drop)
     }
 
     fn rename(&mut self) -> Outcome {
-        let (from, old_name) = (self.directory()?, self.name());
-        let (to, new_name) = (self.directory()?, self.name());
+        let from = self.directory()?;
+        let old_name = self.name();
+        let to = self.directory()?;
+        let new_name = self.name();
         let _moved = self.session.lookup((&from, old_name))?.ok_or(Errno::NOENT)?;
         let victim = self.session.lookup((&to, new_name))?;
         if (from.ino, old_name) == (to.ino, new_name) {

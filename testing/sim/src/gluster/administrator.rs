@@ -37,7 +37,8 @@ impl Runner {
     /// Runs the next command of the volume's change of bricks.
     pub fn run_command(&mut self) {
         let done = self.world.lock().commands_done;
-        let (before, after) = (self.all_members(done), self.all_members(done + 1));
+        let before = self.all_members(done);
+        let after = self.all_members(done + 1);
         let reset = matches!(self.shape.change, Some(BrickChange::Reset(_))).then(|| before[done].1);
         let is_in = |all: &[(BrickPosition, Member)], member: &Member| {
             Some(*member) != reset && all.iter().any(|(_, other)| other == member)
@@ -75,7 +76,8 @@ impl Runner {
 
     /// An empty disk. A new replica blames itself for its root's metadata and entries.
     fn new_disk(&self, member: Member) -> Disk {
-        let (disk, key) = (Disk::default(), format!("trusted.afr.v-client-{}", member.id));
+        let disk = Disk::default();
+        let key = format!("trusted.afr.v-client-{}", member.id);
         if !self.shape.is_dispersed() {
             let counts = [0, 1, 1].map(u32::to_be_bytes).concat();
             disk.mount().set_xattr(b"", &key, &counts, XattrFlags::empty()).expect("the disk has space");
@@ -114,7 +116,8 @@ impl Runner {
 
     /// Whether an unlinked open file would be left with too few fragments.
     fn lacks_fragments(&self, all: &[(BrickPosition, Member)], leaving: &[&(BrickPosition, Member)]) -> bool {
-        let (world, needed) = (self.world.lock(), self.shape.replicas() - self.shape.redundancy());
+        let world = self.world.lock();
+        let needed = self.shape.replicas() - self.shape.redundancy();
         let staying = || all.iter().filter(|it| !leaving.contains(it)).map(|(_, member)| member.brick);
         let mut files = all.iter().flat_map(|(_, member)| world.unlinked_files(member.brick));
         files.any(|file| {
@@ -156,7 +159,8 @@ impl Runner {
         self.world.lock().note(|| "== the mounts continue".into());
         let left = Rc::new(Cell::new(self.shape.clients()));
         for client in 0..self.shape.clients() {
-            let (switch, left) = (self.graph_switch(client), Rc::clone(&left));
+            let switch = self.graph_switch(client);
+            let left = Rc::clone(&left);
             self.start_beside(client, async move |mount| {
                 switch(mount).await;
                 mount.volume().resume_buffering();

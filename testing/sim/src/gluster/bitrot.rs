@@ -117,7 +117,8 @@ impl World {
 
     /// A removal that has missed the damaged copy can be undone by self-heal. Only a backup can then repair the file.
     pub fn restore_removed_files(&self, brick: usize) {
-        let (disk, set) = (&self.servers[brick].disk, self.shape.bricks_of(brick / self.shape.replicas()));
+        let disk = &self.servers[brick].disk;
+        let set = self.shape.bricks_of(brick / self.shape.replicas());
         let copy_on = |other: usize, inode: Id| {
             let is_it = |node: &&Node| {
                 node.names > 1
@@ -131,8 +132,9 @@ impl World {
         };
         for (_, inode, backup) in self.rotten.iter().filter(|(on, ..)| *on == brick) {
             let is_last = set.clone().all(|other| other == brick || copy_on(other, *inode).is_none());
-            if let Some(path) =
-                copy_on(brick, *inode).filter(|_| is_last && !self.history.survivors().contains(inode))
+            if let Some(path) = copy_on(brick, *inode)
+                && is_last
+                && !self.history.survivors().contains(inode)
                 && disk.inspect(damaged_files).contains(inode)
             {
                 let file = disk.mount().open(path.as_bytes(), OFlags::WRONLY, Mode::empty());

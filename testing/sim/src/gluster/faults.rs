@@ -65,7 +65,8 @@ impl World {
             Fault::Silence if self.silent_for >= SILENT_MAX || self.now < self.silence_ends + S => {}
             Fault::Silence => {
                 let time = self.rng.pick(&SILENCES);
-                let (client, brick) = (Some(client), Some(brick));
+                let client = Some(client);
+                let brick = Some(brick);
                 let (client, brick) =
                     self.rng.pick(&[(client, None), (client, None), (client, brick), (None, brick)]);
                 self.silence(client, brick, time);
@@ -108,7 +109,8 @@ impl World {
         self.note(|| {
             format!("== silence of {} ms between client {client:?} and brick {brick:?}", time / super::MS)
         });
-        (self.silence_ends, self.silent_for) = (self.now + time, self.silent_for + time);
+        self.silence_ends = self.now + time;
+        self.silent_for += time;
         let is_hit = |it: &&mut Connection| {
             client.is_none_or(|c| c == it.client) && brick.is_none_or(|b| b == it.brick)
         };
@@ -122,7 +124,9 @@ impl World {
         self.had_full_disk |= space != Space::Ample;
         self.servers[brick].disk.set_space(space);
         // A disk that is exhausted has filled too quickly for the brick's periodic check.
-        if let Some(served) = self.servers[brick].brick.as_ref().filter(|_| space != Space::Exhausted) {
+        if let Some(served) = self.servers[brick].brick.as_ref()
+            && space != Space::Exhausted
+        {
             served.check_reserve();
         }
     }

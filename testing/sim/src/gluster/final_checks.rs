@@ -85,8 +85,8 @@ impl Runner {
         let world = self.world.lock();
         let has_parked = world.history.survivors().into_iter().any(|inode| world.is_parked(inode));
         drop(world);
-        let (bricks, replicas) =
-            (if has_parked { self.remaining_bricks() } else { 0 }, self.shape.replicas());
+        let bricks = if has_parked { self.remaining_bricks() } else { 0 };
+        let replicas = self.shape.replicas();
         self.run_job(self.shape.healer(), "heal info", async move |mount| {
             let mut reported = Vec::new();
             for brick in (0..bricks).filter(|brick| brick / replicas < mount.subvolumes()) {
@@ -188,7 +188,8 @@ impl Runner {
     fn heal_unmarked(&mut self) {
         for round in 0.. {
             let world = self.world.lock();
-            let (mut differences, unhealed) = (world.differences(), world.unhealed());
+            let mut differences = world.differences();
+            let unhealed = world.unhealed();
             differences.retain(|(key, _)| !unhealed.contains(&key.inode()));
             for (key, values) in &differences {
                 // A sharded file's size is metadata.

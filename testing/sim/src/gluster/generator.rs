@@ -139,7 +139,8 @@ impl Generator {
             self.has_outage = false;
         }
         if !self.has_outage && self.spends_fault(if self.shape.replicas() > 1 { percent } else { 10 }) {
-            let (brick, clients) = (self.brick(), if self.rng.chance(15) { " c0" } else { "" });
+            let brick = self.brick();
+            let clients = if self.rng.chance(15) { " c0" } else { "" };
             self.steps.push(format!("cut b{brick}{clients}"));
             self.has_outage = true;
         }

@@ -60,7 +60,8 @@ impl Shape {
 
     fn secondary_volfile(&self) -> String {
         let replicas = self.secondary.expect("the volume has a session").replicas;
-        let (mut text, mut names) = (String::new(), Vec::new());
+        let mut text = String::new();
+        let mut names = Vec::new();
         for brick in self.secondary_bricks() {
             text += &format!(
                 "volume s-client-{brick}\n type protocol/client\n option remote-subvolume {brick}\nend-volume\n"

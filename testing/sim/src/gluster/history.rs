@@ -173,7 +173,8 @@ impl History {
     }
 
     pub fn begin(&mut self, client: usize, now: u64, writes: Vec<(Key, Value)>) -> Id {
-        let (id, span) = (self.operations.len() as Id + 1, now..u64::MAX);
+        let id = self.operations.len() as Id + 1;
+        let span = now..u64::MAX;
         self.has_removals |= writes
             .iter()
             .any(|write| matches!(write, (Key::Name(..), Value::Is(NOTHING) | Value::MovedTo(_))));
@@ -192,7 +193,8 @@ impl History {
 
     pub fn end(&mut self, id: Id, end: u64, is_acknowledged: bool) {
         let operation = &mut self.operations[id as usize - 1];
-        (operation.span.end, operation.is_acknowledged) = (end, is_acknowledged);
+        operation.span.end = end;
+        operation.is_acknowledged = is_acknowledged;
     }
 
     /// Records that an operation was acknowledged from memory before its client had learnt of a brick's power cut.

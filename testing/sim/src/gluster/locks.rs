@@ -83,8 +83,10 @@ impl Mount {
         let range = LockRange { kind, owner: fd.to_be_bytes().to_vec().into(), ..LockRange::default() };
         let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
         loop {
-            let (volume, handle) = (self.volume(), self.handle(fd)?);
-            let (client, file) = (self.client(), id(&handle.inode.gfid));
+            let volume = self.volume();
+            let handle = self.handle(fd)?;
+            let client = self.client();
+            let file = id(&handle.inode.gfid);
             let connections = self.world().connections_to_file(client, file);
             let outcome = match volume.lock(&caller, &handle, LockCommand::Set, &range).await {
                 Err(Errno::AGAIN) if !request.waits => return Ok(()),

@@ -104,7 +104,8 @@ impl Mount {
 
     /// A client of another volume in the same process.
     pub fn open_volume(&self, graph: &Graph) -> (FileSystem, Arc<Volume>) {
-        let (spawner, buffers) = (self.spawner.clone(), Arc::new(self.transport.clone()));
+        let spawner = self.spawner.clone();
+        let buffers = Arc::new(self.transport.clone());
         let volume = connect(&self.transport, graph);
         (FileSystem::new(graph, Arc::clone(&volume), &Resources { spawner, buffers }), volume)
     }
@@ -244,7 +245,8 @@ impl Mount {
         writes: Vec<(Key, Value)>,
         run: impl AsyncFnOnce(Id) -> Result<T, Errno>,
     ) -> Result<(Id, T), Errno> {
-        let (client, now) = (self.transport.client, self.now());
+        let client = self.transport.client;
+        let now = self.now();
         let id = self.world().history.begin(client, now, writes.clone());
         self.world().note(|| format!("-- c{client} begins {id}: {writes:?}"));
         let mut running = pin!(run(id));
@@ -314,7 +316,9 @@ impl Mount {
             }
         };
         let at = self.now();
-        let (key, view, epoch) = (Key::Name(parent.id(), name), View::since(at), self.transport.epoch());
+        let key = Key::Name(parent.id(), name);
+        let view = View::since(at);
+        let epoch = self.transport.epoch();
         match lookup.await {
             Ok((inode, attributes)) => {
                 self.observe("lookup", key, view, id(&inode.gfid));

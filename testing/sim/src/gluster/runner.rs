@@ -40,7 +40,8 @@ impl Process {
     }
 
     fn start(&self, job: impl AsyncFnOnce(&Mount) + 'static) {
-        let (mount, running) = (Rc::clone(&self.mount), Rc::clone(&self.jobs));
+        let mount = Rc::clone(&self.mount);
+        let running = Rc::clone(&self.jobs);
         let replayed = self.replayed.clone();
         self.spawn(async move {
             replayed.await;
@@ -146,7 +147,9 @@ impl Runner {
         }
         let snapshot = self.shape.takes_snapshot.then(|| self.take_snapshot_meanwhile()).flatten();
         self.finish("the workload");
-        if let Some(snapshot) = snapshot.filter(|_| self.world.lock().rng.chance(70)) {
+        if let Some(snapshot) = snapshot
+            && self.world.lock().rng.chance(70)
+        {
             self.restore(snapshot);
         }
     }
@@ -200,7 +203,8 @@ impl Runner {
 
     /// A job that switches a paused client to the volfile that was loaded last.
     pub fn graph_switch(&self, client: usize) -> impl AsyncFnOnce(&Mount) + use<> {
-        let (graph, spawner) = (self.graph.clone(), self.running(client).spawner.clone());
+        let graph = self.graph.clone();
+        let spawner = self.running(client).spawner.clone();
         async move |mount: &Mount| mount.switch_graph(&graph, &spawner).await
     }
 
@@ -367,7 +371,8 @@ async fn heal_periodically(mount: &Mount) {
 
 /// Runs a rebalance to completion, and returns its failure count.
 pub async fn rebalance(mount: &Mount) -> Result<u64, Errno> {
-    let (subvolumes, parallelism) = (0..mount.world().shape.subvolumes, 2);
+    let subvolumes = 0..mount.world().shape.subvolumes;
+    let parallelism = 2;
     let plan = RebalancePlan {
         commit_hash: 1234,
         moves_data: true,

@@ -187,7 +187,8 @@ impl World {
         let (when, faults) = stage.split_once(": ").expect("WHEN: FAULTS");
         let calls = when.strip_prefix("within ").map_or(1, |calls| calls.parse().expect("a number"));
         let mut left = 1 + self.rng.below(calls);
-        let (when, faults): (String, String) = (when.into(), faults.into());
+        let when: String = when.into();
+        let faults: String = faults.into();
         Box::new(move |world: &mut Self, line: &str, brick, changes: Range<usize>| {
             left -=
                 u64::from(when.strip_prefix("on ").map_or(!changes.is_empty(), |text| line.contains(text)));
@@ -277,7 +278,8 @@ impl Mount {
         match *words {
             ["rebalance"] => rebalance(self).await.map(drop),
             ["heal", brick, ref full @ ..] => {
-                let (brick, replicas) = (number(brick), self.world().shape.replicas());
+                let brick = number(brick);
+                let replicas = self.world().shape.replicas();
                 let place = BrickPosition { subvolume: brick / replicas, replica: brick % replicas };
                 let failures = self.distribution().heal_brick(place, !full.is_empty()).await?.failed;
                 if failures == 0 { Ok(()) } else { Err(Errno::AGAIN) }

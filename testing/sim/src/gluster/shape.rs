@@ -105,7 +105,8 @@ pub struct Shape {
 
 impl Shape {
     pub fn new(seed: u64) -> Self {
-        let (mut shape, rng) = (Self::with_crashes(seed), &mut Rng::new(seed, 7));
+        let mut shape = Self::with_crashes(seed);
+        let rng = &mut Rng::new(seed, 7);
         shape.takes_locks = rng.chance(25);
         match rng.below(100) {
             0..15 => {
@@ -296,7 +297,8 @@ impl Shape {
             (Some(Rebalance::AddBrick), Phase::Before) | (Some(Rebalance::RemoveBrick), Phase::After)
         );
         let heals = self.mounts_heal;
-        let (mut text, mut subvolumes) = (String::new(), Vec::new());
+        let mut text = String::new();
+        let mut subvolumes = Vec::new();
         for subvolume in 0..self.subvolumes - usize::from(is_short) {
             let members = self.members(subvolume, done);
             let bricks: Vec<String> =
@@ -348,8 +350,11 @@ impl Shape {
 
     /// The client volfile for `phase` after `done` commands of the change of bricks, as `glusterd` would generate it.
     pub fn volfile(&self, phase: Phase, done: usize) -> String {
-        let (mut text, mut top) = (self.lower_volfile(phase, done), "v-dht");
-        if let Some(bytes) = self.shard_bytes.filter(|_| !self.shards_late || phase != Phase::Before) {
+        let mut text = self.lower_volfile(phase, done);
+        let mut top = "v-dht";
+        if let Some(bytes) = self.shard_bytes
+            && (!self.shards_late || phase != Phase::Before)
+        {
             text += &format!(
                 "volume v-shard\n type features/shard\n option shard-block-size {bytes}\n \
                  option shard-lru-limit 3\n subvolumes v-dht\nend-volume\n"

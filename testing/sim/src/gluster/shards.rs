@@ -52,7 +52,8 @@ pub fn internal_files(image: &Image) -> impl Iterator<Item = InternalFile<'_>> {
         let name = str::from_utf8(&entry.name).ok()?;
         let (gfid, index) =
             name.split_once('.').map_or((name, None), |(gfid, index)| (gfid, index.parse().ok()));
-        let (node, file) = (&image.nodes[entry.inode], id(gfid.parse::<uuid::Uuid>().ok()?.as_bytes()));
+        let node = &image.nodes[entry.inode];
+        let file = id(gfid.parse::<uuid::Uuid>().ok()?.as_bytes());
         let own = id_of(node).unwrap_or_default();
         (node.mode & 0o7777 != 0o1000).then_some(InternalFile { node, own, file, index })
     })

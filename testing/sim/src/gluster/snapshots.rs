@@ -116,7 +116,8 @@ impl Runner {
             (brick.begin_capture(ID, disks[at].mount()).map(|()| tree(&live[at])), Vec::new())
         })?;
         let world = &mut *self.world.lock();
-        let (mut history, now) = (world.history.clone(), world.tick());
+        let mut history = world.history.clone();
+        let now = world.tick();
         for client in 0..self.shape.clients() {
             history.disturb(client);
             history.abandon(client, now);

@@ -67,7 +67,8 @@ impl World {
             internal_files(image).find(|it| it.own == inode).and_then(|it| Some((it.file, it.index?)))
         };
         let (file, index) = self.servers[brick].disk.inspect(owner).unwrap_or((inode, 0));
-        let (stripe_bytes, block_bytes) = (self.shape.stripe_bytes(), self.shape.block_bytes);
+        let stripe_bytes = self.shape.stripe_bytes();
+        let block_bytes = self.shape.block_bytes;
         let bytes = match self.shape.shard_bytes.filter(|_| index > 0) {
             Some(shard_bytes) => index * shard_bytes..(index + 1) * shard_bytes,
             None => stripe * stripe_bytes..(stripe + 1) * stripe_bytes,

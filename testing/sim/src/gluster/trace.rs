@@ -13,8 +13,9 @@ use super::world::Message;
 
 /// Formats a call and its reply. For a compound call, includes the deferred changelog updates.
 pub fn format_call(message: &Message, mut reply: Option<&[u8]>) -> String {
-    let (mut from, mut procedure, mut text) =
-        (Reader::new(&message.arguments), message.procedure, String::new());
+    let mut from = Reader::new(&message.arguments);
+    let mut procedure = message.procedure;
+    let mut text = String::new();
     if procedure.is_none() {
         let compound = Compound::read(&mut from).expect("as written");
         for deferred in &compound.deferred.0 {

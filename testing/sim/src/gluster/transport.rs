@@ -93,7 +93,8 @@ impl World {
             && let [name] = *lookup.name
             && let Some(gluster_format::dict::Value::Gfid(gfid)) = lookup.xdata.get("gfid-req")
         {
-            let (key, end): (Key, u64) = (Key::Name(id(&lookup.parent), name.into()), self.horizon(client));
+            let key: Key = Key::Name(id(&lookup.parent), name.into());
+            let end: u64 = self.horizon(client);
             self.history.adopt(client, self.now..end, key, id(gfid));
         }
     }
@@ -236,7 +237,8 @@ impl Transport for SimTransport {
     }
 
     fn new_gfid(&self) -> Gfid {
-        let (mut world, mut gfid) = (self.world.lock(), [0; 16]);
+        let mut world = self.world.lock();
+        let mut gfid = [0; 16];
         world.rng.fill(&mut gfid[1..]);
         // Few handle directories are quicker to create and to search.
         gfid[1] &= 1;

@@ -117,7 +117,8 @@ impl Mount {
     pub async fn pause_for_rebalance(&self, longest: u64) {
         let longest = longest + if self.world().shape.rebalance.is_some() { 20 * MS } else { 0 };
         self.pause(longest).await;
-        let (now, rebalancer_wakes) = (self.now(), self.world().rebalance_wakes_at);
+        let now = self.now();
+        let rebalancer_wakes = self.world().rebalance_wakes_at;
         if rebalancer_wakes > now {
             self.sleep(rebalancer_wakes - now + self.random(longest)).await;
         }
@@ -183,7 +184,8 @@ impl Mount {
         second: Option<Entry>,
         uses: Option<&[FileOp]>,
     ) -> Result<(), Errno> {
-        let (volume, caller) = (&self.volume(), &self.caller);
+        let volume = &self.volume();
+        let caller = &self.caller;
         let is_directory = DIRECTORIES.contains(&entry.name[0].into());
         let Some(found) = &entry.found else {
             return if is_directory { self.mkdir(entry).await } else { self.create(entry, uses).await };
@@ -368,7 +370,8 @@ impl Mount {
         how: FileOp,
         unconfirmed: &mut Vec<Id>,
     ) -> Result<(), Errno> {
-        let (volume, caller) = (&self.volume(), &self.caller);
+        let volume = &self.volume();
+        let caller = &self.caller;
         let handle = &self.handle(fd)?;
         let file = &Found { inode: Arc::clone(&handle.inode), at: found_at };
         let offset = |at| self.offset(at);

@@ -380,7 +380,8 @@ impl World {
             None => served.serve_compound(&call, message.xid, &message.arguments),
         };
         let changes = before..disk.changes();
-        let (client, brick) = (*client, *brick);
+        let client = *client;
+        let brick = *brick;
         let line = || format!("c{client}>b{brick} {}", trace::format_call(message, answer.reply.as_deref()));
         self.note(line);
         self.notify(withheld);
@@ -401,7 +402,8 @@ impl World {
         assert!(broken.is_none(), "b{brick} disconnects c{client}: {broken:?}");
         let mut hasher = DefaultHasher::new();
         (self.trace_hash, self.now, connection, message.arguments.len(), changes.end).hash(&mut hasher);
-        (self.trace_hash, self.calls) = (hasher.finish(), self.calls + 1);
+        self.trace_hash = hasher.finish();
+        self.calls += 1;
         let may_be_torn = (self.had_fault || self.had_full_disk)
             && self.shape.is_dispersed()
             && brick < self.shape.servers();
@@ -526,14 +528,17 @@ impl World {
         {
             return;
         }
-        let (links, number) = (&mut self.links[client], self.connections.len());
+        let links = &mut self.links[client];
+        let number = self.connections.len();
         if self.servers[brick].brick.is_none() || links.to[brick].is_some() || !links.is_alive {
             return;
         }
         (links.to[brick], links.epoch) = (Some(number), links.epoch + 1);
         let peer = Client::new(ClientId(number as u64));
         peer.set_knows_damage();
-        if let Some(served) = self.servers[brick].brick.as_ref().filter(|_| client < self.shape.mounts) {
+        if let Some(served) = self.servers[brick].brick.as_ref()
+            && client < self.shape.mounts
+        {
             served.identify(&peer, self.write_buffers.mount_id(client));
         }
         let session =
@@ -555,9 +560,11 @@ impl World {
     /// Does what SETVOLUME does for a mount with leases.
     fn start_session(&mut self, (client, brick): (usize, usize), peer: &Client, wanted: &[Gfid]) -> Session {
         // A brick waits for the end of the previous connection before it hands delegations over.
-        for number in (0..self.connections.len()).filter(|_| !wanted.is_empty()) {
-            if (self.connections[number].client, self.connections[number].brick) == (client, brick) {
-                self.end_at_brick(number);
+        if !wanted.is_empty() {
+            for number in 0..self.connections.len() {
+                if (self.connections[number].client, self.connections[number].brick) == (client, brick) {
+                    self.end_at_brick(number);
+                }
             }
         }
         let served: &Brick = self.servers[brick].brick.as_ref().expect("the brick runs");

@@ -162,7 +162,9 @@ impl Buffer for SimBuffer {
         let world = &mut self.world.lock();
         let stored = world.stored(self.number);
         stored.failure = Some(errno);
-        let (client, file, is_exposed) = (stored.client, id(&stored.gfid()), stored.is_exposed);
+        let client = stored.client;
+        let file = id(&stored.gfid());
+        let is_exposed = stored.is_exposed;
         let operations = std::mem::take(&mut stored.operations);
         world.note(|| format!("-- c{client} gives up {operations:?}: {errno:?}"));
         let is_removed = matches!(errno, Errno::NOENT | Errno::STALE) && world.history.is_condemned(file);

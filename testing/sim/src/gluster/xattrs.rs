@@ -36,7 +36,8 @@ impl Mount {
     }
 
     pub async fn remove_xattr(&self, found: &Found, attribute: Attribute) -> Result<(), Errno> {
-        let (key, name) = (Key::Xattr(found.id(), attribute), attribute.name().as_bytes());
+        let key = Key::Xattr(found.id(), attribute);
+        let name = attribute.name().as_bytes();
         let view = self.view(found);
         let run = async |_| self.volume().set_xattr(&self.caller, &found.inode, name, None, 0).await;
         let removed = self.record(vec![(key, Value::Is(NOTHING))], run).await;

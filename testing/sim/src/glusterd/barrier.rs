@@ -46,7 +46,8 @@ impl Barrier {
 
 /// Fills the directory `to`. Only directories have xattrs.
 fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
-    let (mut names, mut value) = ([0_u8; 4096], [0_u8; 256]);
+    let mut names = [0_u8; 4096];
+    let mut value = [0_u8; 256];
     let length = rustix::fs::listxattr(from, &mut names)?;
     for name in names[..length].split(|byte| *byte == 0).filter(|name| name.starts_with(b"trusted.")) {
         let length = rustix::fs::getxattr(from, name, &mut value)?;
@@ -54,7 +55,8 @@ fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
     }
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (kind, copy) = (entry.file_type()?, to.join(entry.file_name()));
+        let kind = entry.file_type()?;
+        let copy = to.join(entry.file_name());
         if kind.is_dir() {
             fs::create_dir(&copy)?;
             copy_tree(&entry.path(), &copy)?;

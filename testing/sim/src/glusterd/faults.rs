@@ -102,7 +102,8 @@ pub fn inflict(world: &mut World, fault: Fault, at: usize) {
 pub fn repair(world: &mut World, at: usize) {
     world.trace(|| format!("{}: repaired", machine::name(at)));
     let mounted = world.site.machine(at, |machine| {
-        (machine.is_deaf, machine.is_mute) = (false, false);
+        machine.is_deaf = false;
+        machine.is_mute = false;
         machine.mount()
     });
     world.check(mounted);

@@ -103,7 +103,8 @@ fn serving_of<'a>(site: &Site, set: &'a [Brick]) -> Vec<&'a Brick> {
 /// Creates a file as a client would, if the serving bricks have quorum and one with data is not blamed. Returns
 /// whether that was possible.
 pub fn write(site: &Site, volume: &Volume, set: &[Brick], name: &str) -> bool {
-    let (serving, data) = (serving_of(site, set), data_bricks(volume, set));
+    let serving = serving_of(site, set);
+    let data = data_bricks(volume, set);
     let is_source =
         |brick: &Brick| serving.contains(&brick) && !serving.iter().any(|witness| blames(witness, brick));
     let is_quorate = set.len() <= 2 || 2 * serving.len() > set.len();
@@ -121,7 +122,8 @@ pub fn write(site: &Site, volume: &Volume, set: &[Brick], name: &str) -> bool {
 
 /// Merges the directories of the serving bricks, if one of them is blamed.
 fn heal(site: &Site, volume: &Volume, set: &[Brick]) {
-    let (serving, data) = (serving_of(site, set), data_bricks(volume, set));
+    let serving = serving_of(site, set);
+    let data = data_bricks(volume, set);
     let is_blamed = |brick: &Brick| serving.iter().any(|witness| blames(witness, brick));
     let has_filled = serving.iter().any(|brick| data.contains(brick) && !blames(brick, brick));
     // An arbiter cannot supply what the other data brick lacks.

@@ -107,7 +107,8 @@ pub fn draw(world: &mut World, procedure: Procedure) -> Vec<Action> {
 }
 
 fn plan<T>(world: &mut World, volume: Option<&Volume>, act: impl FnOnce(&mut Planner<'_>) -> T) -> T {
-    let (state, mut rng) = (steps::state(world, volume), fastrand::Rng::with_seed(world.rng.next()));
+    let state = steps::state(world, volume);
+    let mut rng = fastrand::Rng::with_seed(world.rng.next());
     act(&mut Planner { state: &state, name_count: &mut world.name_count, rng: &mut rng })
 }
 

@@ -216,7 +216,8 @@ impl World {
         let daemon = self.site.machine(at, |machine| machine.process.zip(machine.manager.clone()));
         self.trace(|| format!("{}: $ {request:?}", machine::name(at)));
         let Some((process, manager)) = daemon else {
-            (self.last_claim, self.last_response) = (Claim::NoEffect, None);
+            self.last_claim = Claim::NoEffect;
+            self.last_response = None;
             return;
         };
         if self.running.is_empty() && !self.answers.has_doubt() {
@@ -401,7 +402,9 @@ impl World {
             self.needs_repair |= self.last_claim != Claim::NoEffect;
             // The administrator may now destroy the disk.
             let volume = self.site.volume(volume).filter(|volume| volume.is_redundant());
-            if let Some(volume) = volume.filter(|_| self.last_claim == Claim::Done) {
+            if let Some(volume) = volume
+                && self.last_claim == Claim::Done
+            {
                 self.check(self.copies.check_leaving(&self.site, &volume, &[brick.to_string()], true));
             }
         }

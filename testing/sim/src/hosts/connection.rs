@@ -129,9 +129,11 @@ impl State {
         if self.is_broken() {
             return;
         }
-        let (mut delay, mut pause) = (self.rng.within(self.latency.0, self.latency.1), RETRANSMISSION_NS);
+        let mut delay = self.rng.within(self.latency.0, self.latency.1);
+        let mut pause = RETRANSMISSION_NS;
         while delay < SILENCE_NS && self.rng.chance(self.loss_percent) {
-            (delay, pause) = (delay + pause, pause * 2);
+            delay += pause;
+            pause *= 2;
         }
         if delay >= SILENCE_NS {
             self.is_broken = true;
@@ -186,7 +188,8 @@ impl End {
         timeout: Option<Duration>,
         mut attempt: impl FnMut(&mut State) -> Option<io::Result<T>>,
     ) -> io::Result<T> {
-        let (began, connection) = (Instant::now(), &self.connection);
+        let began = Instant::now();
+        let connection = &self.connection;
         loop {
             if let Some(result) = connection.state.with(&mut attempt) {
                 return result;

@@ -115,7 +115,8 @@ impl Sector for QuorumDisk {
 
     /// The write lands even if its sender dies first.
     fn write(&self, bytes: [u8; LEASE_BYTES]) -> io::Result<()> {
-        let (there, rack) = (self.0.quorum_disk_latency(), self.0.rack.clone());
+        let there = self.0.quorum_disk_latency();
+        let rack = self.0.rack.clone();
         self.0.rack.run_outside(move || {
             threads::sleep(there);
             rack.quorum_disk.with(|sector| *sector = bytes);

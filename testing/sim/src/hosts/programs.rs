@@ -54,7 +54,8 @@ impl Programs for SimulatedHost {
         if call.agent.class == "stonith" {
             return self.run_fence_resource(call);
         }
-        let (host, call) = (self.clone(), call.clone());
+        let host = self.clone();
+        let call = call.clone();
         self.rack.machine(self.at, |machine| machine.agents.push(self.run));
         self.rack.run_beside_daemon(self.at, move || {
             let outcome = host.rack.agents.run(&host.rack, host.at, &call);
@@ -142,7 +143,9 @@ impl FenceAgents for SimulatedHost {
         target: Option<NodeId>,
         _: Duration,
     ) -> Result<(), FenceError> {
-        let (rack, by, action) = (Arc::clone(&self.rack), self.at, action.to_owned());
+        let rack = Arc::clone(&self.rack);
+        let by = self.at;
+        let action = action.to_owned();
         let at = target.expect("the daemon names the target's id") as usize;
         let running = Arc::clone(&self.rack.fence_agents);
         self.rack.run_beside_daemon(by, move || {
@@ -150,7 +153,8 @@ impl FenceAgents for SimulatedHost {
             let switch = rack.power_switch.with(|switch| *switch);
             threads::sleep(Duration::from_nanos(rack.draw(switch.delay_ns.0, switch.delay_ns.1)));
             if rack.draw(0, 100) < switch.failure_percent {
-                let (agent, output) = ("fence_sim".to_owned(), "no answer".to_owned());
+                let agent = "fence_sim".to_owned();
+                let output = "no answer".to_owned();
                 return Err(FenceError::Failed { agent, status: ExitStatus::from_raw(1 << 8), output });
             }
             let boots_after = (action == "reboot").then(|| rack.draw(100 * MS, 20 * S));

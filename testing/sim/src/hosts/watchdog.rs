@@ -16,7 +16,8 @@ pub fn run(rack: &Rack, timeout: Duration) {
         threads::sleep(TICK);
         for at in 0..rack.machine_count() {
             let is_reset = rack.machine(at, |machine| {
-                let (now, is_paused) = (machine.boottime(), machine.paused_until > now_ns());
+                let now = machine.boottime();
+                let is_paused = machine.paused_until > now_ns();
                 machine.sbd.as_mut().is_some_and(|health| {
                     now + TICK >= health.fed_at() + timeout
                         || !is_paused && matches!(health.judge(now), Verdict::Reset(..))

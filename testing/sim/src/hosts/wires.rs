@@ -108,7 +108,8 @@ impl Wires {
     }
 
     fn is_blocked(&self, [caller, server]: [SocketAddr; 2]) -> bool {
-        let (from, to) = (machine(caller), machine(server));
+        let from = machine(caller);
+        let to = machine(server);
         let drops = |filter: &Filter| match (from == filter.at, to == filter.at) {
             (true, true) => filter.drops_local,
             (true, false) => filter.drops_outgoing,

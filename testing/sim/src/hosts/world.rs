@@ -278,8 +278,8 @@ impl<L: Workload> World<L> {
             machine.run += 1;
             (machine.run, machine.clock_permille, machine.paused_until)
         });
-        let (rack, host) =
-            (Arc::clone(&self.rack), Arc::new(SimulatedHost::new(Arc::clone(&self.rack), at, run)));
+        let rack = Arc::clone(&self.rack);
+        let host = Arc::new(SimulatedHost::new(Arc::clone(&self.rack), at, run));
         let load_time = Duration::from_nanos(self.rng.within(MS, 100 * MS));
 
         let serve = move |rack: &Rack| -> anyhow::Result<()> {
@@ -330,7 +330,9 @@ impl<L: Workload> World<L> {
     fn end_machine(&mut self, at: usize) {
         self.end_daemon(at, false);
         let system = self.rack.machine(at, |machine| {
-            (machine.sbd, machine.drbd_lease_ns, machine.paused_until) = (None, None, 0);
+            machine.sbd = None;
+            machine.drbd_lease_ns = None;
+            machine.paused_until = 0;
             machine.agents.clear();
             machine.files.retain(|path, _| !path.starts_with(control::run_directory()));
             machine.system.take()

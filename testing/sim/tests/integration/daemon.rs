@@ -3,7 +3,8 @@
 #[test]
 fn a_seed_replays() {
     for seed in 2..4 {
-        let (first, again) = (sim::daemon::run(seed, false), sim::daemon::run(seed, false));
+        let first = sim::daemon::run(seed, false);
+        let again = sim::daemon::run(seed, false);
         assert_eq!((first.trace_hash, first.events), (again.trace_hash, again.events), "seed {seed}");
         assert!(first.requests > 0, "seed {seed} does something");
     }

@@ -4,7 +4,8 @@
 #[test]
 fn a_seed_replays() {
     for seed in [0, 3, 6, 17] {
-        let (first, again) = (sim::drbd::run(seed, false), sim::drbd::run(seed, false));
+        let first = sim::drbd::run(seed, false);
+        let again = sim::drbd::run(seed, false);
         assert_eq!(first.trace_hash, again.trace_hash, "seed {seed}");
         assert_eq!(first.events, again.events, "seed {seed}");
         assert!(first.requests > 0, "seed {seed} does something");

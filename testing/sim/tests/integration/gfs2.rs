@@ -4,7 +4,8 @@
 #[test]
 fn a_seed_replays() {
     for seed in 0..4 {
-        let (first, again) = (sim::gfs2::run(seed, false), sim::gfs2::run(seed, false));
+        let first = sim::gfs2::run(seed, false);
+        let again = sim::gfs2::run(seed, false);
         assert_eq!((first.trace_hash, first.events), (again.trace_hash, again.events), "seed {seed}");
         assert!(first.requests > 0, "seed {seed} does something");
     }

@@ -16,7 +16,8 @@ fn a_seed_replays() {
     if is_skipped("a_seed_replays") {
         return;
     }
-    let (first, again) = (run(1, false), run(1, false));
+    let first = run(1, false);
+    let again = run(1, false);
     assert_eq!(first.fault, None);
     assert_eq!((first.trace_hash, first.events), (again.trace_hash, again.events));
     assert!(first.requests > 0, "some commands succeed");

@@ -175,7 +175,8 @@ fn is_protected(model: &Model, path: &str) -> bool {
 /// Walks randomly down from the root of the modeled test tree, and returns the path and inode ID where it
 /// stops.
 fn walk(random: &mut Rng, model: &Model) -> (String, Id) {
-    let (mut path, mut id) = (String::new(), TOP);
+    let mut path = String::new();
+    let mut id = TOP;
     while let Some(names) = model.names(id) {
         if names.is_empty() || (id != TOP && random.u32(..4) == 0) {
             break;

@@ -68,7 +68,8 @@ impl Extents {
         let end = (start + bytes as u64).min(self.size);
         let mut found = vec![0; usize::try_from(end.saturating_sub(start)).unwrap_or_default()];
         for (old_start, (old_end, stamp)) in self.written.range(..end) {
-            let (from, to) = (start.max(*old_start), end.min(*old_end));
+            let from = start.max(*old_start);
+            let to = end.min(*old_end);
             if from < to {
                 pattern::fill(*stamp, from, &mut found[(from - start) as usize..(to - start) as usize]);
             }
@@ -107,7 +108,8 @@ mod tests {
         let mut extents = Extents::default();
         let mut plain: Vec<u8> = Vec::new();
         for stamp in 1..2_000 {
-            let (start, bytes) = (random.usize(..30_000), random.usize(1..10_000));
+            let start = random.usize(..30_000);
+            let bytes = random.usize(1..10_000);
             match random.u32(..4) {
                 0 => {
                     extents.resize(start as u64);

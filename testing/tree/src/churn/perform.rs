@@ -125,7 +125,8 @@ impl Performer {
                 rustix::fs::chmodat(CWD, self.path(path), Mode::from_raw_mode(*mode), AtFlags::empty())
             }
             Operation::SetOwner { path, user, group } => {
-                let (user, group) = (Some(Uid::from_raw(*user)), Some(Gid::from_raw(*group)));
+                let user = Some(Uid::from_raw(*user));
+                let group = Some(Gid::from_raw(*group));
                 rustix::fs::chownat(CWD, self.path(path), user, group, AtFlags::SYMLINK_NOFOLLOW)
             }
             Operation::SetTimes { path, s, ns } => {

@@ -59,7 +59,8 @@ impl Comparison<'_> {
         let names: BTreeSet<&String> = one.keys().chain(other.keys()).collect();
         for name in names.into_iter().filter(|name| !self.ignored.contains(&name.as_str())) {
             let value = |fields: &Fields| fields.get(name).map_or_else(|| "none".to_owned(), Clone::clone);
-            let (a, b) = (value(one), value(other));
+            let a = value(one);
+            let b = value(other);
             if a != b && a != ANYTHING && b != ANYTHING {
                 found.push(format!("{path}: {name}: {first} {a}, {second} {b}"));
             }

@@ -95,7 +95,8 @@ fn describe(path: &Path, stat: &Stat, fields: &mut Fields) {
             set(fields, "target", target.map(|target| escape(target.as_bytes())).map_err(Into::into));
         }
         FileType::CharacterDevice | FileType::BlockDevice => {
-            let (major, minor) = (rustix::fs::major(stat.st_rdev), rustix::fs::minor(stat.st_rdev));
+            let major = rustix::fs::major(stat.st_rdev);
+            let minor = rustix::fs::minor(stat.st_rdev);
             set(fields, "device", Ok(format!("{major}:{minor}")));
         }
         _ => {}

@@ -20,7 +20,8 @@ pub fn fill(filler: &mut Filler) -> anyhow::Result<()> {
 /// Adds files to the test tree whose sizes are at and around each layout boundary, such as the block size.
 fn sizes(filler: &mut Filler) -> anyhow::Result<()> {
     filler.directory("sizes")?;
-    let (block, stuffed) = (filler.block_bytes, filler.stuffed_bytes_max());
+    let block = filler.block_bytes;
+    let stuffed = filler.stuffed_bytes_max();
     let around = [stuffed, block, 4096, 65536].into_iter().flat_map(|limit| [limit - 1, limit, limit + 1]);
     let mut sizes: Vec<usize> = [0, 1, 100, 2 << 20, 7_000_001].into_iter().chain(around).collect();
     sizes.sort_unstable();

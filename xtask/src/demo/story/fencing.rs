@@ -105,7 +105,8 @@ impl Story<'_> {
             is_in_sync(device) && device.roles == "Primary/Primary"
         })?;
         self.typed("drbd0", "lockstep proc drbd")?;
-        let (kib, all_kib) = (self.resynced_kib()?, self.usable_bytes >> 10);
+        let kib = self.resynced_kib()?;
+        let all_kib = self.usable_bytes >> 10;
         self.screen.passed(&format!(
             "drbd1 serves again {time:.1} s after power-on; {kib} KiB of {all_kib} KiB were resynced"
         ));

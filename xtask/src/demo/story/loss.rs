@@ -87,7 +87,8 @@ impl Story<'_> {
         self.await_device("drbd0", "in sync with drbd1 again", is_in_sync)?;
         let time = begun.elapsed().as_secs_f64();
         self.typed("drbd0", "lockstep proc drbd")?;
-        let (kib, all_kib) = (self.resynced_kib()?, self.usable_bytes >> 10);
+        let kib = self.resynced_kib()?;
+        let all_kib = self.usable_bytes >> 10;
         self.screen.passed(&format!(
             "in sync {time:.1} s after `up`, {kib} KiB of {all_kib} KiB resynced: what was written \
              meanwhile, and what drbd1 may have been writing at the cut"

@@ -15,7 +15,8 @@ impl Story<'_> {
     pub(super) fn servers_and_volumes(&mut self) -> anyhow::Result<()> {
         self.screen.chapter("Two servers on a private network, a volume each");
         let network = id_in(&self.host("nova network-create drbd0 172.16.16.0/24")?)?;
-        let (mut volumes, mut servers) = (Vec::new(), Vec::new());
+        let mut volumes = Vec::new();
+        let mut servers = Vec::new();
         for server in SERVERS {
             let create = format!("nova volume-create --display-name {} 100", server.name);
             volumes.push(id_in(&self.host(&create)?)?);
@@ -90,7 +91,8 @@ impl Story<'_> {
         self.usable_bytes = size.trim().parse().context("the size of /dev/drbd0")?;
         let device = self.await_device("drbd0", "in sync", is_in_sync)?;
         ensure!(device.roles == "Primary/Secondary", "the roles are {}, not Primary/Secondary", device.roles);
-        let (bytes, time) = (self.usable_bytes, begun.elapsed());
+        let bytes = self.usable_bytes;
+        let time = begun.elapsed();
         self.typed("drbd0", "lockstep proc drbd")?;
         let speed = mib_per_s(bytes, time);
         self.screen.passed(&format!("in sync: {} MiB in {:.1} s, {speed}", bytes >> 20, time.as_secs_f64()));

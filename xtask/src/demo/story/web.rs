@@ -38,7 +38,8 @@ impl Story<'_> {
     /// Runs a command from a table in docs/dev/tutorial.md, and checks for the output that the command's table
     /// row expects. Returns the first server's output.
     fn step(&self, step: &Step<'_>, line: &str) -> anyhow::Result<String> {
-        let (row, begun) = (step.row, Instant::now());
+        let row = step.row;
+        let begun = Instant::now();
         let servers = row.servers();
         self.screen.typed(&if servers.is_empty() { ">".to_owned() } else { format!("{}#", row.place) }, line);
         let mut expected = row.waits_for();
@@ -72,7 +73,8 @@ impl Story<'_> {
     /// Runs a command from a table in docs/dev/tutorial.md. It runs on the host or, if its table row names
     /// servers, in all of them at once. Returns the success and the output of each run.
     fn run_step(&self, step: &Step<'_>, line: &str) -> anyhow::Result<Vec<(bool, String)>> {
-        let (lab, servers) = (self.lab, step.row.servers());
+        let lab = self.lab;
+        let servers = step.row.servers();
         if servers.is_empty() {
             return Ok(vec![lab.run(lab.shell(line))?]);
         }

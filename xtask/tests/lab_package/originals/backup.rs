@@ -14,7 +14,8 @@ fn a_restored_node_gets_the_current_state_and_a_restored_cluster_the_saved_one()
         return;
     }
     let site = Site::boot("deb-backup", &["alpha", "bravo"], &[]);
-    let (alpha, bravo) = (site.server("alpha"), site.server("bravo"));
+    let alpha = site.server("alpha");
+    let bravo = site.server("bravo");
     site.all(&format!("{}; {START}", take_over()));
     alpha.run("gluster peer probe bravo; gluster volume create v {alpha,bravo}:/srv/brick force; gluster volume start v");
     let set = |value: &str| {

@@ -52,8 +52,8 @@ impl Event<'_> {
                 ("resource", node, variables)
             }
             Self::Attribute { node, node_id, name, value } => {
-                let (name, value) =
-                    (("attribute_name", name.to_owned()), ("attribute_value", value.to_owned()));
+                let name = ("attribute_name", name.to_owned());
+                let value = ("attribute_value", value.to_owned());
                 ("attribute", node, vec![("nodeid", node_id.to_string()), name, value])
             }
         };
@@ -105,7 +105,8 @@ fn fencing_variables(event: &fencing::Event) -> Variables {
     let fencing::Event { id, target, origin, client, .. } = event;
     let (result, code) =
         if event.state == EventState::Succeeded { ("OK", 0) } else { ("Error", FENCING_FAILED) };
-    let (action, delegate) = (event.action.name(), event.delegate.as_deref().unwrap_or("the cluster"));
+    let action = event.action.name();
+    let delegate = event.delegate.as_deref().unwrap_or("the cluster");
     let text = format!(
         "Operation {action} of {target} by {delegate} for {client}@{origin}: {result} (ref={id:016x})"
     );

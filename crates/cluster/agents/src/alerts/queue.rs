@@ -60,7 +60,8 @@ impl Queues {
         let queue = queues.entry(key.clone()).or_default();
         queue.waiting.push_back(delivery);
         if queue.threads < RUNNING_MAX {
-            let (shared, key) = (self.clone(), key.clone());
+            let shared = self.clone();
+            let key = key.clone();
             queue.threads +=
                 usize::from(std::thread::Builder::new().spawn(move || shared.serve(&key)).is_ok());
         }
@@ -81,7 +82,8 @@ impl Queues {
     fn serve(&self, key: &Key) {
         while let Some(delivery) = self.next(key) {
             if let Err(why) = delivery.run() {
-                let (alert, path) = (&key.0, delivery.path);
+                let alert = &key.0;
+                let path = delivery.path;
                 tracing::warn!(
                     alert,
                     path,
@@ -101,7 +103,8 @@ impl Queues {
         let queue = queues.get_mut(key)?;
         let next = queue.waiting.pop_front();
         if next.is_some() {
-            (queue.running, queue.last_start) = (queue.running + 1, Some(Instant::now()));
+            queue.running += 1;
+            queue.last_start = Some(Instant::now());
         }
         queue.threads -= usize::from(next.is_none());
         if queue.threads == 0 {
@@ -145,8 +148,10 @@ mod tests {
 
     #[test]
     fn a_hung_agent_is_bounded_and_delays_no_other() {
-        let (queues, directory) = (Queues::default(), tempfile::tempdir().unwrap());
-        let (hung, long) = (("hung".to_owned(), String::new()), Duration::from_secs(60));
+        let queues = Queues::default();
+        let directory = tempfile::tempdir().unwrap();
+        let hung = ("hung".to_owned(), String::new());
+        let long = Duration::from_secs(60);
         let flag = directory.path().join("flag").display().to_string();
         for _ in 0..2 * WAITING_MAX {
             queues.submit(hung.clone(), script(&format!("until test -e {flag}; do sleep 0.2; done"), long));
@@ -160,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_call_gives_the_one_before_it_a_head_start() {
-        let (queues, long) = (Queues::default(), Duration::from_secs(60));
+        let queues = Queues::default();
+        let long = Duration::from_secs(60);
         let began = Instant::now();
         (0..2).for_each(|_| queues.submit(Key::default(), script("sleep 0.2", long)));
         queues.drain(long);

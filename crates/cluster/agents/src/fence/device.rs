@@ -277,7 +277,9 @@ impl Device {
         let cannot_reboot = metadata.action("reboot").is_none() && metadata.action("off").is_some();
         let action = if self.action_name(action) == "reboot" && cannot_reboot { "off" } else { action };
         let mut options = self.options(action, Some((node, &metadata)));
-        if let Some(id) = node_id.filter(|_| metadata.parameter("nodeid").is_some()) {
+        if let Some(id) = node_id
+            && metadata.parameter("nodeid").is_some()
+        {
             options.entry("nodeid".to_owned()).or_insert_with(|| id.to_string());
         }
         self.retry(action, timeout, |left| execute(&self.program, Some(node), &options, left).map(drop))
@@ -344,7 +346,8 @@ impl Device {
         timeout: Duration,
         attempt: impl Fn(Duration) -> Result<T, FenceError>,
     ) -> Result<T, FenceError> {
-        let (began, timeout) = (Instant::now(), self.timeout(action, timeout));
+        let began = Instant::now();
+        let timeout = self.timeout(action, timeout);
         let attempts: Option<u32> =
             self.get(&format!("pcmk_{action}_retries")).and_then(|text| text.parse().ok());
         let mut result = attempt(timeout);

@@ -31,8 +31,9 @@ impl Cmap {
 
     fn bytes(&self, key: &str) -> Result<Option<Vec<u8>>, CorosyncError> {
         let key = CString::new(key).expect("keys contain no NUL");
-        let (mut value, mut len, mut kind): (Vec<u8>, usize, c_int) =
-            (vec![0; VALUE_BYTES_MAX], VALUE_BYTES_MAX, 0);
+        let mut value: Vec<u8> = vec![0; VALUE_BYTES_MAX];
+        let mut len: usize = VALUE_BYTES_MAX;
+        let mut kind: c_int = 0;
         // SAFETY: the library writes at most `len` bytes of the value, and then its length and type.
         let code = unsafe {
             (self.get)(self.connection.handle(), key.as_ptr(), value.as_mut_ptr(), &mut len, &mut kind)

@@ -37,7 +37,8 @@ impl Connection {
         // once it is initialised, and the out-pointer refers to a live integer.
         unsafe {
             let fd_get: unsafe extern "C" fn(u64, *mut c_int) -> c_int = find(library, &name("fd_get"))?;
-            let (dispatch, finalize) = (find(library, &name("dispatch"))?, find(library, &name("finalize"))?);
+            let dispatch = find(library, &name("dispatch"))?;
+            let finalize = find(library, &name("finalize"))?;
             let mut handle: u64 = 0;
             checked("connecting", initialize(&mut handle))?;
             let mut connection = Self { handle, socket: -1, dispatch, finalize, _one_thread: PhantomData };

@@ -198,7 +198,8 @@ impl ProcessGroup {
 
     /// The nodes that have a member of the group, whether or not this connection has joined it.
     pub fn nodes(&self) -> Result<Vec<u32>, CorosyncError> {
-        let (mut all, mut count) = ([Address::default(); MEMBERS_MAX], MEMBERS_MAX as c_int);
+        let mut all = [Address::default(); MEMBERS_MAX];
+        let mut count = MEMBERS_MAX as c_int;
         // SAFETY: the library only reads the name, and writes the count and at most `MEMBERS_MAX` addresses.
         checked("a group's members", unsafe {
             (self.functions.membership_get)(

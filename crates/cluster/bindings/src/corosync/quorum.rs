@@ -59,7 +59,8 @@ impl Quorum {
                 getquorate: find(library, c"quorum_getquorate")?,
             }
         };
-        let (mut kind, notify): (u32, Notify) = (0, on_quorum);
+        let mut kind: u32 = 0;
+        let notify: Notify = on_quorum;
         // SAFETY: the pointers have the expected types and outlive the call. The library copies the callback.
         let connection = unsafe {
             Connection::open(library, "quorum", |handle| (functions.initialize)(handle, &notify, &mut kind))?

@@ -29,7 +29,9 @@ pub fn update(cib: &mut Element, mut statements: Vec<Element>) -> Result<(), Edi
                 None => apply(configuration, statement)?,
             }
         }
-        if let Some((statement, id)) = postponed.first().filter(|_| postponed.len() == count) {
+        if let Some((statement, id)) = postponed.first()
+            && postponed.len() == count
+        {
             return Err(EditError::UnavailableMember {
                 container: statement.id().to_owned(),
                 member: id.clone(),
@@ -198,8 +200,8 @@ fn merge(section: &mut Element, default_id: &str, mut new: Element) {
     let tag = new.name.clone();
     if new.get("id").is_none() && new.attributes.is_empty() && is_plain(&new) {
         for pair in std::mem::take(&mut new.children) {
-            let (name, value) =
-                (pair.get("name").unwrap_or_default(), pair.get("value").filter(|value| !value.is_empty()));
+            let name = pair.get("name").unwrap_or_default();
+            let value = pair.get("value").filter(|value| !value.is_empty());
             if value.is_none() || section.pair(&tag, name).is_some() && section.all(&tag).all(is_plain) {
                 section.set_pair(&tag, name, value);
             } else {

@@ -37,7 +37,8 @@ pub fn parse_lenient(text: &str) -> Result<Vec<Statement>, Diagnostic> {
     let read = |line: &Line| {
         let words = line.words();
         let words = &words[words.iter().position(|word| !is_prefix(word))?..];
-        let (first, offset) = (words[0].text.as_str(), words[0].span.start);
+        let first = words[0].text.as_str();
+        let offset = words[0].span.start;
         if SESSION.split(' ').any(|command| command == first) {
             return None;
         }

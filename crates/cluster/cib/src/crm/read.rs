@@ -153,7 +153,8 @@ fn node(keyword: &Word, mut words: &[Word]) -> Result<Element, Diagnostic> {
     if let Some((first, rest)) = words.split_first()
         && let Some(given) = first.text.strip_suffix(':').or_else(|| first.text.strip_prefix("$id="))
     {
-        (id, words) = (Some(given), rest);
+        id = Some(given);
+        words = rest;
     }
     let (name, rest) = words.split_first().ok_or_else(|| keyword.lacks("a node's name"))?;
     let typed =

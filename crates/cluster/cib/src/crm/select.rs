@@ -29,11 +29,13 @@ pub fn excerpt(cib: &Element, selectors: &[&str]) -> Element {
     let mut excerpt = cib.clone();
     excerpt.child_mut("status").children.clear();
     let names = select(cib, selectors);
-    for section in excerpt.child_mut("configuration").children.iter_mut().filter(|_| !selectors.is_empty()) {
-        if section.name != "fencing-topology" || !names.iter().any(|name| name == name_of(section)) {
-            std::mem::take(&mut section.children)
-                .iter()
-                .for_each(|object| collect(object, &names, &mut section.children));
+    if !selectors.is_empty() {
+        for section in excerpt.child_mut("configuration").children.iter_mut() {
+            if section.name != "fencing-topology" || !names.iter().any(|name| name == name_of(section)) {
+                std::mem::take(&mut section.children)
+                    .iter()
+                    .for_each(|object| collect(object, &names, &mut section.children));
+            }
         }
     }
     excerpt

@@ -98,7 +98,8 @@ pub fn lines(text: &str, file: FileId) -> Result<Vec<Line>, Diagnostic> {
     // A file whose lines end in CR alone would otherwise be one statement, or one comment. Offsets stay as they are.
     let text = &if text.contains("\r\n") { text.to_owned() } else { text.replace('\r', "\n") };
     let mut lexer = Lexer { text, file, chars: text.char_indices().peekable() };
-    let (mut statements, mut words) = (Vec::new(), Vec::new());
+    let mut statements = Vec::new();
+    let mut words = Vec::new();
     while let Some(&(start, c)) = lexer.chars.peek() {
         if lexer.continues(start) {
             lexer.skip_line();

@@ -116,7 +116,8 @@ impl<'a> Constraints<'a, '_> {
                     (LocationScore::Node { node: (*node).to_owned(), score: *score }, role_of_all)
                 }
                 Place::Rule { id, condition, role, weight } => {
-                    let (id, rule) = ((*id).to_owned(), condition.bind(self.reader, &subject));
+                    let id = (*id).to_owned();
+                    let rule = condition.bind(self.reader, &subject);
                     let score = match weight {
                         Weight::Score(score) => LocationScore::Rule { id, rule, score: *score },
                         Weight::Attribute(name) if self.reader.has_room_for(name.len()) => {

@@ -110,7 +110,9 @@ impl CloneOptions {
         let promoted_node_max = count("promoted-node-max").or(count("master-node-max")).unwrap_or(1);
         let is_unique =
             pairs.flag(reader, "globally-unique").unwrap_or(node_max > 1 && reader.dialect() == Dialect::V3);
-        if let Some(setting) = pairs.setting(reader, "clone-node-max").filter(|_| node_max > 1 && !is_unique)
+        if let Some(setting) = pairs.setting(reader, "clone-node-max")
+            && node_max > 1
+            && !is_unique
         {
             let reason = "only a clone with globally-unique=true runs twice on a node".to_owned();
             reader.invalid(setting.element, setting, Risk::Degraded, reason);

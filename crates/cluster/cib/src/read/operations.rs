@@ -45,7 +45,8 @@ pub fn read<'a>(
     let mut seen: HashSet<(&str, Duration)> = HashSet::new();
     for op in elements(reader, owners) {
         let interval = reader.attribute(op, "interval").and_then(|own| reader.duration(own));
-        let (name, interval) = (reader.required(op, "name"), interval.unwrap_or_default());
+        let name = reader.required(op, "name");
+        let interval = interval.unwrap_or_default();
         let Some(name) = name.filter(|name| reader.has_room_for(name.value.len() + op.id().len())) else {
             reader.skip(op);
             continue;

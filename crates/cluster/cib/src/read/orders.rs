@@ -68,7 +68,8 @@ impl<'a> Constraints<'a, '_> {
                 || matches!(action, OrderedAction::Stop | OrderedAction::Demote);
             let kind = self.kind(set.element).unwrap_or(terms.kind);
             self.disregard(set, &["role", "ordering"]);
-            let (within, members) = (Terms { kind, actions: [action; 2], ..terms }, &set.members);
+            let within = Terms { kind, actions: [action; 2], ..terms };
+            let members = &set.members;
             if kind == OrderKind::Serialize {
                 self.order_pairs(
                     within,

@@ -73,7 +73,9 @@ pub fn findings(reader: &Reader<'_>, configuration: &Configuration) -> Vec<Findi
     for problem in reader.problems() {
         let position = *positions.entry(&problem.what).or_insert_with(|| {
             let offset = reader.lineage(problem.element).map(|own| own.offset).find(|offset| *offset > 0);
-            let (what, fault, offset) = (problem.what.clone(), problem.fault, offset.unwrap_or_default());
+            let what = problem.what.clone();
+            let fault = problem.fault;
+            let offset = offset.unwrap_or_default();
             findings.push(Finding {
                 what,
                 fault,
@@ -120,7 +122,8 @@ pub fn hold(findings: &[Finding], configuration: &mut Configuration) {
     for resource in &mut configuration.resources {
         let is_held = resource.primitives().iter().any(|primitive| held.contains(&primitive.id));
         for Primitive { id, options, .. } in resource.primitives_mut() {
-            (options.is_held, options.is_doubtful) = (is_held, doubted.contains(id));
+            options.is_held = is_held;
+            options.is_doubtful = doubted.contains(id);
         }
         hold_collective(resource, is_held);
     }

@@ -265,7 +265,8 @@ impl<'a> Reader<'a> {
 
     /// An enumerated value as the table spells it, even if it is reported as unsupported.
     pub fn word(&mut self, setting: Setting<'a>) -> Option<&'static str> {
-        let (element, name) = (setting.element.name.as_str(), setting.name);
+        let element = setting.element.name.as_str();
+        let name = setting.name;
         match table::find_value(element, name, setting.value).map(table::Row::support) {
             Some(Support::Unsupported(risk, reason)) => {
                 self.unsupported(setting.element, setting, risk, reason)

@@ -125,7 +125,8 @@ impl<'a> Resources<'a, '_> {
             self.reader.invalid(element, &element.name, Risk::Degraded, "it has no members".to_owned());
             return None;
         };
-        (named.clone, named.is_promotable) = (Some((element.id(), child.id())), own.is_promotable());
+        named.clone = Some((element.id(), child.id()));
+        named.is_promotable = own.is_promotable();
         let parent = Parent {
             meta: pairs,
             parameters: vec![&parameters],
@@ -140,7 +141,8 @@ impl<'a> Resources<'a, '_> {
         if clone.is_unique && !clone.child.primitives().iter().all(is_numbered) {
             let reason = "only clones of OCF and fence agents can be unique".to_owned();
             self.reader.invalid(element, "globally-unique", Risk::Degraded, reason);
-            (clone.is_unique, clone.node_max) = (false, 1);
+            clone.is_unique = false;
+            clone.node_max = 1;
         }
         Some(Resource::Clone(clone))
     }

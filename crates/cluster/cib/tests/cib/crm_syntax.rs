@@ -22,7 +22,8 @@ fn base() -> Element {
 /// The CIB that crm shell makes of a text.
 fn loaded_by_crmsh(text: &str) -> Element {
     let directory = tempfile::tempdir().unwrap();
-    let (file, script) = (directory.path().join("cib.xml"), directory.path().join("text.crm"));
+    let file = directory.path().join("cib.xml");
+    let script = directory.path().join("text.crm");
     std::fs::write(&file, base().to_string()).unwrap();
     std::fs::write(&script, text).unwrap();
     let main = "import sys; from crmsh import log; log.setup_logging(); from crmsh import main; sys.exit(main.run())";

@@ -57,7 +57,8 @@ impl<'a> Walk<'a> {
                 attribute = Some(name);
             }
             "value" => {
-                let (name, value) = (attribute.unwrap(), node.text().unwrap());
+                let name = attribute.unwrap();
+                let value = node.text().unwrap();
                 self.check(format!("{name}={value} of <{element}>"), table::find_value(element, name, value));
             }
             "ref" => {

@@ -54,7 +54,9 @@ fn verify(cib: &Element, context: &str) {
 
 fn change(cib: &mut Element, random: &mut fastrand::Rng) -> Result<(), cluster_cib::EditError> {
     let mut pick = |from: &[&'static str]| from[random.usize(..from.len())];
-    let (id, node, nodes) = (pick(IDS).to_owned(), pick(&NODES).to_owned(), NODES.map(str::to_owned));
+    let id = pick(IDS).to_owned();
+    let node = pick(&NODES).to_owned();
+    let nodes = NODES.map(str::to_owned);
     match pick(&[
         "statement",
         "statement",
@@ -99,7 +101,8 @@ fn random_changes_leave_a_valid_cib() {
             let mut next = current.clone();
             if change(&mut next, &mut random).is_ok() && validate_change(&current, &next).is_ok() {
                 assert_eq!(repair(&mut next), Vec::<String>::new(), "seed {seed}, step {step}");
-                (current, accepted) = (next, accepted + 1);
+                current = next;
+                accepted += 1;
             }
             if step % 15 == 0 {
                 verify(&current, &format!("seed {seed}, step {step}"));

@@ -88,7 +88,8 @@ impl Removed {
 
     /// Whether the action `kind` on the primitive `id` must follow the stop of the primitive `stopped`.
     fn follows_stop(&self, configuration: &Configuration, stopped: &str, id: &str, kind: ActionType) -> bool {
-        let (first, then) = (self.0.get(stopped), self.0.get(id));
+        let first = self.0.get(stopped);
+        let then = self.0.get(id);
         match kind {
             ActionType::Stop | ActionType::Demote => {
                 first.is_some_and(|former| former.providers.contains(id))

@@ -123,7 +123,9 @@ impl Ledger {
         if self.summary.condition != Condition::Good || records.any(has_failed) {
             return self.reset();
         }
-        (self.summary.failures, self.summary.failure, self.failure) = (0, None, None);
+        self.summary.failures = 0;
+        self.summary.failure = None;
+        self.failure = None;
     }
 
     /// Drops the results of recurring operations that do not run any more.
@@ -222,7 +224,8 @@ impl Ledger {
 
     /// Updates the level and the condition.
     fn summarize(&mut self, record: &OperationRecord, has_failed: bool) {
-        let (was, action) = (self.summary.level, ActionType::of(&record.action));
+        let was = self.summary.level;
+        let action = ActionType::of(&record.action);
         let code = plain_code(record);
         let is_refusal = matches!(code, ARGS | PERM | INSTALLED | CONFIGURED);
         let is_promoted = matches!(code, RUNNING_PROMOTED | FAILED_PROMOTED);

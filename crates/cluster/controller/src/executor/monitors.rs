@@ -64,7 +64,8 @@ impl Monitors {
     /// Schedules the next run. Returns false if the monitor was cancelled while it ran.
     pub fn finish(&mut self, now: Instant) -> bool {
         let Some(monitor) = self.0.iter_mut().find(|monitor| monitor.due.is_none()) else { return false };
-        (monitor.due, monitor.has_run) = (Some(now + monitor.call.interval), true);
+        monitor.due = Some(now + monitor.call.interval);
+        monitor.has_run = true;
         true
     }
 

@@ -283,7 +283,8 @@ impl LocalResource {
         );
         let started = self.started().filter(|_| keeps_parameters);
         if let Some(original) = started.map(|started| started.call(action, Duration::ZERO)) {
-            (call.agent, call.parameters) = (original.agent, original.parameters);
+            call.agent = original.agent;
+            call.parameters = original.parameters;
         }
         call.meta.extend(meta.clone());
         self.clone_number = meta.get("clone").cloned().or(self.clone_number.take());

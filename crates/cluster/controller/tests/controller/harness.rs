@@ -113,8 +113,8 @@ impl Cluster {
         let exit_code = code.unwrap_or(if call.action == "monitor" { *state } else { 0 });
         let executor = self.executors.get_mut(node).unwrap();
         if call.action == "start" && call.meta.contains_key("promoted_max") {
-            let (name, value) =
-                (format!("master-{}", call.resource), Some(if node == "a" { "20" } else { "10" }.to_owned()));
+            let name = format!("master-{}", call.resource);
+            let value = Some(if node == "a" { "20" } else { "10" }.to_owned());
             executor
                 .set_attribute(
                     AttributeUpdate { name, value, delay_ms: None, is_private: false },

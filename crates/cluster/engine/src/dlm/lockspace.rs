@@ -269,13 +269,17 @@ impl Lockspace {
             return Ok(());
         };
         lock.is_lvb_invalid &= !(flags.has(Flags::VALBLK) && lock.granted >= Some(Mode::Pw));
-        (lock.requested, lock.flags, lock.lvb) = (Some(mode), flags, lvb);
+        lock.requested = Some(mode);
+        lock.flags = flags;
+        lock.lvb = lvb;
         let is_weaker = lock.granted.is_some_and(|granted| mode.is_down_conversion_from(granted));
         self.send_operation(number, MessageKind::Convert, out);
         if is_weaker {
             let lkb = self.locks.get_mut(&number).expect("the lock was just looked up");
             let lock = lkb.process_copy.as_mut().expect("the lock has a remote master");
-            (lock.granted, lock.requested, lkb.awaiting_reply) = (Some(mode), None, None);
+            lock.granted = Some(mode);
+            lock.requested = None;
+            lkb.awaiting_reply = None;
             out.push(Effect::Completion(number, LockResult::Granted));
         }
         Ok(())
@@ -297,7 +301,8 @@ impl Lockspace {
         let lkb = self.idle_lock(number)?;
         lkb.pid = pid;
         if let Some(lock) = &mut lkb.process_copy {
-            (lock.flags, lock.lvb) = (lock.flags.union(flags), lvb);
+            lock.flags = lock.flags.union(flags);
+            lock.lvb = lvb;
             self.send_operation(number, MessageKind::Unlock, out);
             // The master may grant the resource to others before it replies.
             let process_copy = self.locks.get_mut(&number).and_then(|lkb| lkb.process_copy.as_mut());

@@ -128,13 +128,15 @@ impl LockspaceCoordinator {
     /// Computes the lockspace updates to send to the members now. There are none until all members have
     /// reported. When a lock manager joins, leaves or restarts, every member gets an update.
     pub fn decide(&mut self) -> BTreeMap<NodeId, LockspaceUpdate> {
-        let (mut incarnations, mut lockspaces) =
-            (BTreeMap::new(), BTreeMap::<&str, BTreeMap<NodeId, LockspaceReport>>::new());
+        let mut incarnations = BTreeMap::new();
+        let mut lockspaces = BTreeMap::<&str, BTreeMap<NodeId, LockspaceReport>>::new();
         for (node, member) in &self.members {
             let Some((incarnation, reports)) = &member.reports else { return BTreeMap::new() };
             incarnations.insert(*node, *incarnation);
-            for (lockspace, report) in reports.iter().filter(|_| !member.is_evicted) {
-                lockspaces.entry(lockspace).or_default().insert(*node, report.clone());
+            if !member.is_evicted {
+                for (lockspace, report) in reports.iter() {
+                    lockspaces.entry(lockspace).or_default().insert(*node, report.clone());
+                }
             }
         }
         let mut commands: BTreeMap<NodeId, BTreeMap<String, LockspaceCommand>> = BTreeMap::new();
@@ -149,7 +151,8 @@ impl LockspaceCoordinator {
             let changes = commands
                 .remove(node)
                 .or_else(|| (member.incarnations != incarnations).then(BTreeMap::new))?;
-            (member.reports, member.updates_sent) = (None, member.updates_sent + 1);
+            member.reports = None;
+            member.updates_sent += 1;
             member.incarnations.clone_from(&incarnations);
             Some((
                 *node,

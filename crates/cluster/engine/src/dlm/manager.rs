@@ -138,7 +138,8 @@ impl Manager {
                 let lost: Vec<NodeId> =
                     entry.lost.iter().filter(|node| !members.contains(node)).copied().collect();
                 entry.last_change = entry.count_member_changes(&members);
-                (entry.is_started, entry.was_started) = (true, true);
+                entry.is_started = true;
+                entry.was_started = true;
                 if entry.last_change.left + entry.last_change.failed > 0 {
                     // Clients must learn of the failure before they get any lock that it frees.
                     let to_notify = entry.clients.iter().filter(|(_, client)| client.needs_recovery);
@@ -287,12 +288,16 @@ impl Manager {
             true => self.midcomms.contains_key(&from),
             false => self.shares_lockspace_with(from),
         };
-        if let Some(sequence) = packet.sequence.filter(|_| !has_session) {
+        if let Some(sequence) = packet.sequence
+            && !has_session
+        {
             // The sender shares no lockspace with this node: it is leaving, has left or was evicted.
             // Acknowledge the packet so that it can finish.
             let body = Body::Ack(sequence.wrapping_add(1));
             out.push(Output::Packet(from, Packet { from: self.me, sequence: None, body }));
-            if let Some(session) = self.midcomms.get_mut(&from).filter(|_| packet.body == Body::Fin) {
+            if let Some(session) = self.midcomms.get_mut(&from)
+                && packet.body == Body::Fin
+            {
                 session.receive_fin();
             }
             return self.close_unused_sessions(out);

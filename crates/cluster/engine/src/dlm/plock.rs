@@ -77,7 +77,8 @@ impl Plocks {
     /// Switches POSIX locking to the new member list, and forgets the locks that this node tracked as a
     /// master. All members must have stopped locking.
     pub(super) fn start(&mut self, members: &[NodeId]) {
-        (self.members, self.files) = (members.to_vec(), BTreeMap::new());
+        self.members = members.to_vec();
+        self.files = BTreeMap::new();
         assert!(!self.is_recovered, "plocks are stopped before they are started");
     }
 
@@ -154,7 +155,8 @@ impl Plocks {
         };
         let Some(request) = self.pending.values_mut().find(is_meant) else { return };
         // If recovery repeats the request, it must not wait again.
-        (request.message.kind, request.is_cancelled) = (PlockKind::Try, true);
+        request.message.kind = PlockKind::Try;
+        request.is_cancelled = true;
         let message = PlockMessage { kind: PlockKind::Cancel, ..request.message };
         if self.is_recovered {
             self.send(self.master(&message.lock), message, out);

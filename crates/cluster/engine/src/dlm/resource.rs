@@ -60,7 +60,9 @@ impl Lock {
     /// Clears the lock's granted and requested modes, which gives the state that the master reports to the
     /// owner after an unlock or cancel.
     pub(super) fn into_unlocked(mut self, flags: Flags) -> Self {
-        (self.granted, self.requested, self.flags) = (None, None, flags);
+        self.granted = None;
+        self.requested = None;
+        self.flags = flags;
         self
     }
 }
@@ -205,12 +207,16 @@ impl LockQueues {
         let Some(at) = self.granted.iter().position(|lock| lock.id == id) else { return LockResult::NoOp };
         let mut lock = self.granted.remove(at);
         lock.requested = Some(mode);
-        (lock.flags, lock.lvb) = (flags, lvb);
-        (lock.is_lvb_invalid, lock.is_demoted, lock.is_alt_mode) = (false, false, false);
+        lock.flags = flags;
+        lock.lvb = lvb;
+        lock.is_lvb_invalid = false;
+        lock.is_demoted = false;
+        lock.is_alt_mode = false;
         let mut is_granted = self.try_modes(&mut lock, Attempt::Immediate);
         if !is_granted && !flags.has(Flags::NO_QUEUE) && self.would_deadlock(&lock, Attempt::Immediate) {
             if flags.has(Flags::CONVDEADLK) {
-                (lock.granted, lock.is_demoted) = (Some(Mode::Nl), true);
+                lock.granted = Some(Mode::Nl);
+                lock.is_demoted = true;
             } else if !flags.has(Flags::NO_DEADLOCK_CHECK) {
                 lock.requested = None;
                 self.granted.insert(at, lock);
@@ -276,7 +282,8 @@ impl LockQueues {
     /// Adds a lock from the resource's former master. Call [`finish_recovery`](Self::finish_recovery) after
     /// the last one.
     pub(super) fn insert_recovered(&mut self, mut lock: Lock) {
-        (lock.highest_bast, self.is_remastered) = (None, true);
+        lock.highest_bast = None;
+        self.is_remastered = true;
         self.check.suspend();
         match (lock.granted, lock.requested) {
             (_, None) => &mut self.granted,
@@ -305,8 +312,11 @@ impl LockQueues {
                 self.locks().filter(|lock| lock.granted.is_some() && lock.flags.has(Flags::VALBLK));
             let latest = with_lvb.max_by_key(|lock| (excludes_writers(lock), lock.lvb_sequence));
             if let Some(lock) = latest {
-                let (lvb, sequence, holds) = (lock.lvb, lock.lvb_sequence, excludes_writers(lock));
-                (self.lvb, self.lvb_sequence) = (Some(lvb), sequence);
+                let lvb = lock.lvb;
+                let sequence = lock.lvb_sequence;
+                let holds = excludes_writers(lock);
+                self.lvb = Some(lvb);
+                self.lvb_sequence = sequence;
                 self.is_lvb_invalid = is_lost || !holds;
             }
         }
@@ -434,17 +444,20 @@ impl LockQueues {
             }
             LvbOp::Read if with_lvb => {
                 if let Some(lvb) = self.lvb {
-                    (lock.lvb, lock.lvb_sequence) = (lvb, self.lvb_sequence);
+                    lock.lvb = lvb;
+                    lock.lvb_sequence = self.lvb_sequence;
                 }
             }
             _ => {}
         }
         lock.is_lvb_invalid = self.is_lvb_invalid;
-        (lock.granted, lock.highest_bast) = (Some(mode), None);
+        lock.granted = Some(mode);
+        lock.highest_bast = None;
     }
 
     fn write_lvb(&mut self, lvb: Lvb) {
-        (self.lvb, self.is_lvb_invalid) = (Some(lvb), false);
+        self.lvb = Some(lvb);
+        self.is_lvb_invalid = false;
         self.lvb_sequence += 1;
     }
 

@@ -12,7 +12,8 @@ impl Membership {
     /// Extends the silence after the start, because the previous incarnation had this longer token timeout.
     pub fn honour_earlier_token(&mut self, now: Instant, token: Duration) {
         self.silent_until = self.silent_until.max(now + vote_lease_duration(token));
-        (self.next_heartbeat, self.deadline) = (self.silent_until, self.silent_until);
+        self.next_heartbeat = self.silent_until;
+        self.deadline = self.silent_until;
     }
 
     /// The rule by which this node counts votes now.
@@ -76,7 +77,8 @@ impl Membership {
         self.gone.retain(|node, _| config.rule.lists(*node));
         // Their holders would count the votes given so far by the new token timeout.
         self.peers.values_mut().for_each(|peer| peer.granted_ns = None);
-        (self.config, self.witness_token) = (config, None);
+        self.config = config;
+        self.witness_token = None;
     }
 
     pub(super) fn learn_terms(&mut self) {
@@ -95,8 +97,8 @@ impl Membership {
     /// Applies Corosync's `last_man_standing` option.
     pub(super) fn follow_standing(&mut self, now: Instant) {
         let has_lease = self.write_lease.view == self.view.id && self.write_lease.until > now;
-        if let Some((window, since)) =
-            self.config.standing_window.zip(self.agreed_since).filter(|_| has_lease)
+        if let Some((window, since)) = self.config.standing_window.zip(self.agreed_since)
+            && has_lease
         {
             self.terms.follow_view(self.view.id.number, &self.view.members, now.since(since) >= window);
         }

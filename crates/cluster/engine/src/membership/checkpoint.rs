@@ -23,7 +23,8 @@ pub struct Checkpoint {
 impl Membership {
     /// `None` unless the view is settled, no node outside it matters to its lease, and all members know of the pause.
     pub fn checkpoint(&self, now: Instant) -> Option<Checkpoint> {
-        let (own, since) = (self.build_heartbeat(now), self.pausing_since?);
+        let own = self.build_heartbeat(now);
+        let since = self.pausing_since?;
         let peers: Vec<Heartbeat> = self.member_heartbeats().cloned().collect();
         let knows =
             |peer: &Heartbeat| peer.entry(self.me).and_then(|entry| entry.granted_ns) >= Some(since.0);

@@ -59,7 +59,8 @@ impl Membership {
         };
         if wanted != self.proposed {
             // Any view proposed or accepted so far had other members.
-            (self.proposed, self.accepted) = (wanted, None);
+            self.proposed = wanted;
+            self.accepted = None;
         }
     }
 
@@ -86,7 +87,8 @@ impl Membership {
     /// Negotiates a new membership view: the node with the lowest id proposes a view id, all nodes accept it,
     /// and then each installs the view.
     pub(super) fn negotiate_view(&mut self, now: Instant, out: &mut Vec<Action>) {
-        let (view, wanted) = (self.view.id, &self.proposed);
+        let view = self.view.id;
+        let wanted = &self.proposed;
         let is_in = |heartbeat: &Heartbeat, view| heartbeat.view == view || heartbeat.accepted == Some(view);
         let is_renamed = |heartbeat: &Heartbeat| {
             heartbeat.from == wanted[0] && heartbeat.accepted.is_some_and(|id| id.number > view.number)
@@ -138,7 +140,9 @@ impl Membership {
     }
 
     fn install(&mut self, now: Instant, id: ViewId, out: &mut Vec<Action>) {
-        (self.accepted, self.needs_new_view, self.agreed_since) = (None, false, None);
+        self.accepted = None;
+        self.needs_new_view = false;
+        self.agreed_since = None;
         // Writes in the view being installed are no eviction, because it includes this node.
         let write_views = self
             .proposed_peers()

@@ -10,7 +10,9 @@ impl Membership {
     /// when this node sent the heartbeat that the vote answers.
     pub(super) fn take_vote(&mut self, heartbeat: &Heartbeat) {
         let granted = heartbeat.entry(self.me).and_then(|entry| entry.granted_ns).map(Instant);
-        if let Some(sent) = granted.filter(|_| heartbeat.view == self.view.id) {
+        if let Some(sent) = granted
+            && heartbeat.view == self.view.id
+        {
             let until = self.votes.entry(heartbeat.from.node).or_default();
             *until = (*until).max(sent + self.terms.of(heartbeat).token);
             self.terms.acknowledge(heartbeat.from.node, sent);

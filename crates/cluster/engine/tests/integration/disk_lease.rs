@@ -46,8 +46,11 @@ fn claim(
 
 #[test]
 fn an_abandoned_claim_does_not_hide_the_former_holder() {
-    let (mut disk, mut now) = (LeaseRecord::default(), Instant(0));
-    let (first, second, third) = (alone(1, 1), alone(2, 2), alone(2, 3));
+    let mut disk = LeaseRecord::default();
+    let mut now = Instant(0);
+    let first = alone(1, 1);
+    let second = alone(2, 2);
+    let third = alone(2, 3);
     let mut one = DiskLease::new(config(), first.members[0]);
     let mut two = DiskLease::new(config(), second.members[0]);
     assert!(claim(&mut one, &mut disk, &mut now, &first, |_| false).is_some());
@@ -60,8 +63,10 @@ fn an_abandoned_claim_does_not_hide_the_former_holder() {
 
 #[test]
 fn a_record_that_is_older_than_a_write_lease_reports_no_former_holder() {
-    let (mut disk, mut now) = (LeaseRecord::default(), Instant(0));
-    let (first, second) = (alone(1, 1), alone(2, 3));
+    let mut disk = LeaseRecord::default();
+    let mut now = Instant(0);
+    let first = alone(1, 1);
+    let second = alone(2, 3);
     claim(&mut DiskLease::new(config(), first.members[0]), &mut disk, &mut now, &first, |record| {
         record.count > 0
     });

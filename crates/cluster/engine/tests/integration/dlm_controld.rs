@@ -123,7 +123,8 @@ impl Cluster {
     fn step(&mut self, id: u32, act: impl FnOnce(&mut Controld, &mut Step<'_>)) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let now = Time { monotonic: Instant(0) + Duration::from_secs(self.now_s), wall_s: self.now_s };
-        let (mut outputs, mut actions) = (Vec::new(), Vec::new());
+        let mut outputs = Vec::new();
+        let mut actions = Vec::new();
         let mut step = Step { now, manager: &mut node.manager, outputs: &mut outputs, actions: &mut actions };
         act(&mut node.controld, &mut step);
         node.controld.poll(&mut step);
@@ -205,8 +206,10 @@ impl Cluster {
     fn unmount(&mut self, id: u32) {
         let node = self.nodes.get_mut(&id).unwrap();
         let Some(client) = node.client.take() else { return };
-        (node.has_joined, node.has_asked, node.is_plock_pending, node.holds) =
-            (false, false, false, [false; 2]);
+        node.has_joined = false;
+        node.has_asked = false;
+        node.is_plock_pending = false;
+        node.holds = [false; 2];
         self.step(id, |_, step| step.manager.disconnect_client(client, step.outputs));
     }
 

@@ -108,9 +108,11 @@ impl KernelReplay {
             self.ahead.iter().any(|sent| sent.kind == kind && sent.lock.id.get() == *ours)
         });
         if !is_ahead && REQUESTS.contains(&kind) {
-            let (mode, flags) = (lock.requested.get().max(0) as usize, Flags(lock.flags.get()));
+            let mode = lock.requested.get().max(0) as usize;
+            let flags = Flags(lock.flags.get());
             let value = extra.as_slice().try_into().unwrap_or([0; LVB_BYTES]);
-            let (pid, mut out) = (lock.pid.get(), Vec::new());
+            let pid = lock.pid.get();
+            let mut out = Vec::new();
             match kind {
                 MessageKind::Convert => {
                     let ours = self.numbers[&theirs];
@@ -202,7 +204,8 @@ fn recovery_ends_as_in_the_kernel() {
     for (node, compared) in [(1, 43), (3, 43)] {
         let mut replay = KernelReplay::new(node, vec![1, 2, 3]);
         replay.play(node, &packets[..death]);
-        (replay.compared, replay.recovering) = (0, Vec::new());
+        replay.compared = 0;
+        replay.recovering = Vec::new();
         let mut out = Vec::new();
         replay.ours.stop();
         replay.ours.start(vec![1, 3], &[], &mut out);
@@ -432,7 +435,8 @@ fn conversions_do_not_deadlock_after_their_master_has_failed() {
         }
         cluster.lose(0);
         cluster.recover();
-        let (lock, mut out) = (cluster.nodes[reader].local_lock_ids().next().unwrap(), Vec::new());
+        let lock = cluster.nodes[reader].local_lock_ids().next().unwrap();
+        let mut out = Vec::new();
         assert!(cluster.nodes[reader].unlock(lock, Flags::default(), [0; LVB_BYTES], 0, &mut out).is_ok());
         cluster.take(reader, out);
         while cluster.deliver(0) {}
@@ -459,7 +463,8 @@ proptest! {
         cluster.expect_kernel_peers(has_kernel_peers);
         let value = [0; LVB_BYTES];
         for (what, node, which, mode) in steps {
-            let (mode, mut out) = (Mode::ALL[mode], Vec::new());
+            let mode = Mode::ALL[mode];
+            let mut out = Vec::new();
             if cluster.is_off[node] {
                 if what == 8 {
                     cluster.join(node);
@@ -526,7 +531,8 @@ proptest! {
         let results = [0, -115, -11, -35, -53, -22, -0x1_0001, -0x1_0002];
         let kinds = [REQUESTS.as_slice(), &REPLIES, &[MessageKind::Cancel, MessageKind::CancelReply, MessageKind::Remove]].concat();
         for (what, from, (id, remote_id), (granted, requested), result, length) in steps {
-            let (value, mut out) = ([0; LVB_BYTES], Vec::new());
+            let value = [0; LVB_BYTES];
+            let mut out = Vec::new();
             let mode = Mode::ALL[granted.clamp(0, 5) as usize];
             let lock = LockState {
                 node: (from as i32).into(),

@@ -89,7 +89,8 @@ impl Cluster {
                             match state {
                                 Some(state) => {
                                     let known = client.locks.get_mut(&lock).unwrap();
-                                    (known.1, known.2) = (state.mode, false);
+                                    known.1 = state.mode;
+                                    known.2 = false;
                                 }
                                 None => drop(client.locks.remove(&lock)),
                             }
@@ -498,7 +499,8 @@ fn a_persistent_lock_outlives_its_client() {
     };
     let request = |cluster: &mut Cluster, client: ClientId, flags| {
         cluster.node(1).clients.get_mut(&client).unwrap().locks.insert(1, (0, None, true));
-        let (name, mode) = (vec![b'a'], Mode::Ex);
+        let name = vec![b'a'];
+        let mode = Mode::Ex;
         cluster.request(1, client, ClientRequest::Lock { lock: 1, name, mode, flags, wants_bast: false });
         cluster.settle();
     };
@@ -546,7 +548,8 @@ fn packets_from_an_evicted_node_are_ignored() {
 #[test]
 fn a_rejoining_node_drops_its_stale_lockspace() {
     let part = |is_started, members: &[u32], generation, ran_with: &[u32]| {
-        let (members, last_running_members) = (members.to_vec(), ran_with.to_vec());
+        let members = members.to_vec();
+        let last_running_members = ran_with.to_vec();
         LockspaceReport {
             is_wanted: true,
             is_started,

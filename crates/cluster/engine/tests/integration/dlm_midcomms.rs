@@ -11,7 +11,9 @@ use crate::read;
 #[test]
 fn packets_are_acknowledged_as_by_the_kernel() {
     for node in [1, 2] {
-        let (mut session, mut ours, mut theirs) = (MidcommsNode::new(node), Vec::new(), Vec::new());
+        let mut session = MidcommsNode::new(node);
+        let mut ours = Vec::new();
+        let mut theirs = Vec::new();
         for (_, _, packet) in read::captured("dlm-two-mount-gfs2") {
             if packet.from == node {
                 theirs.extend(matches!(packet.body, Body::Ack(_)).then_some(packet));
@@ -43,7 +45,8 @@ proptest! {
     fn nothing_is_lost_doubled_or_out_of_order(steps in prop::collection::vec((0_usize..2, 0_u8..8), 1..200)) {
         let mut ends = [MidcommsNode::new(1), MidcommsNode::new(2)];
         let mut channels: [VecDeque<Packet>; 2] = Default::default();
-        let (mut sent, mut got) = ([0_u32; 2], [0_u32; 2]);
+        let mut sent = [0_u32; 2];
+        let mut got = [0_u32; 2];
         let mut deliver = |from: usize, ends: &mut [MidcommsNode; 2], channels: &mut [VecDeque<Packet>; 2]| {
             let Some(packet) = channels[from].pop_front() else { return false };
             let (payload, ack) = ends[1 - from].receive(packet);

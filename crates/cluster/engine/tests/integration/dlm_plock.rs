@@ -110,8 +110,11 @@ impl Cluster {
     }
 
     fn cancel(&mut self, id: u32) {
-        let (mut out, node) = (Vec::new(), self.node(id));
-        if let Some(number) = node.pending.keys().next().copied().filter(|_| !node.is_off) {
+        let mut out = Vec::new();
+        let node = self.node(id);
+        if let Some(number) = node.pending.keys().next().copied()
+            && !node.is_off
+        {
             node.lockspace.cancel_plock(1, number, &mut out);
         }
         self.take(id, out);
@@ -152,8 +155,10 @@ impl Cluster {
     fn lose(&mut self, id: u32) {
         if self.nodes.iter().filter(|node| !node.is_off).count() > 1 {
             let node = self.node(id);
-            (node.lockspace, node.is_off) = (Lockspace::new(id, vec![id]), true);
-            (node.held, node.pending) = (BTreeMap::new(), BTreeMap::new());
+            node.lockspace = Lockspace::new(id, vec![id]);
+            node.is_off = true;
+            node.held = BTreeMap::new();
+            node.pending = BTreeMap::new();
             self.channels.retain(|(from, to), _| *from != id && *to != id);
         }
     }

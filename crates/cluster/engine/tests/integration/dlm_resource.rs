@@ -72,7 +72,8 @@ fn scripted_cases_give_the_expected_callbacks() {
 
 #[test]
 fn the_lvb_is_passed_on_and_invalidated() {
-    let (mut resource, mut out) = (LockQueues::default(), Vec::new());
+    let mut resource = LockQueues::default();
+    let mut out = Vec::new();
     let value = [7; LVB_BYTES];
     assert_eq!(resource.request(id(1), Ex, Flags::VALBLK, true, &mut out), LockResult::Granted);
     assert_eq!(resource.convert(id(1), Nl, Flags::VALBLK, value, &mut out), LockResult::Granted);
@@ -99,7 +100,8 @@ proptest! {
     fn granted_modes_are_compatible_and_waiters_are_blocked(operations in prop::collection::vec((0_u8..8, 1_u32..7, 0_usize..6, 0_u32..8), 1..60)) {
         let mut resource = LockQueues::default();
         for (what, number, mode, letters) in operations {
-            let (mode, mut out) = (Mode::ALL[mode], Vec::new());
+            let mode = Mode::ALL[mode];
+            let mut out = Vec::new();
             // HEADQUE is left out: as in the kernel, such a request waits for the next change even if it
             // could be granted.
             let all = [Flags::NO_QUEUE, Flags::CONVDEADLK, Flags::QUEUE_CONVERSION];

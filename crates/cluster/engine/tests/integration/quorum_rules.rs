@@ -108,7 +108,8 @@ fn a_peer_that_proposes_a_view_without_this_node_is_given_up_after_consensus() {
     for (consensus, has_left) in [(TOKEN / 2, true), (TOKEN * 5, false)] {
         let mut cluster = Cluster::with(Config { consensus, ..config(2) }, &[1, 2]);
         assert_eq!(cluster.writers(), [1, 2]);
-        let (me, peer) = (cluster.nodes[&1].0.me(), cluster.nodes.remove(&2).unwrap().0);
+        let me = cluster.nodes[&1].0.me();
+        let peer = cluster.nodes.remove(&2).unwrap().0;
         let entry = |member| PeerEntry {
             member,
             is_reachable: true,
@@ -117,7 +118,9 @@ fn a_peer_that_proposes_a_view_without_this_node_is_given_up_after_consensus() {
         };
         for _ in 0..10 {
             cluster.now = cluster.now + TOKEN / 10;
-            let (from, view, entries) = (peer.me(), peer.view().id, vec![entry(me), entry(peer.me())]);
+            let from = peer.me();
+            let view = peer.view().id;
+            let entries = vec![entry(me), entry(peer.me())];
             cluster.handle(
                 1,
                 Event::Heartbeat(Heartbeat {

@@ -56,7 +56,8 @@ struct InfoBytes {
 impl ChangeReport {
     pub(super) fn decode(header: &Header, bytes: &[u8]) -> Result<Self, Malformed> {
         let (info, rest): (InfoBytes, &[u8]) = read("a membership change", bytes)?;
-        let (ids, id_bytes) = (info.ids.get() as usize, info.id_bytes.get() as usize);
+        let ids = info.ids.get() as usize;
+        let id_bytes = info.id_bytes.get() as usize;
         if ids > MEMBERS_MAX || id_bytes < size_of::<U32>() || rest.len() / id_bytes < ids {
             return Err(Malformed::Size { what: "the members of a change", bytes: rest.len() });
         }

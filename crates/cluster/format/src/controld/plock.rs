@@ -182,7 +182,8 @@ impl PlocksData {
         };
         let mut bytes = resource.as_bytes().to_vec();
         for &(Plock { start, end, owner, node, pid, exclusive, .. }, is_waiting) in &self.locks {
-            let (exclusive, waiting) = (u8::from(exclusive != 0), u8::from(is_waiting));
+            let exclusive = u8::from(exclusive != 0);
+            let waiting = u8::from(is_waiting);
             let lock = LockBytes { start, end, owner, pid, node, exclusive, waiting, pad: [0; 6] };
             bytes.extend_from_slice(lock.as_bytes());
         }

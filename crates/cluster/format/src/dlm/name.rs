@@ -16,14 +16,18 @@ pub fn lockspace_id(name: &str) -> u32 {
 /// The hash of a resource name (`m_hash`): Bob Jenkins' 2006 hash, compatible with Linux's `jhash`.
 pub fn name_hash(name: &[u8]) -> u32 {
     let start = SEED.wrapping_add(name.len() as u32);
-    let (mut a, mut b, mut c) = (start, start, start);
+    let mut a = start;
+    let mut b = start;
+    let mut c = start;
     let mut rest = name;
     while !rest.is_empty() {
         let mut words = [0; 12];
         let (chunk, tail) = rest.split_at(rest.len().min(12));
         words[..chunk.len()].copy_from_slice(chunk);
         let word = |at| u32::from_le_bytes([words[at], words[at + 1], words[at + 2], words[at + 3]]);
-        (a, b, c) = (a.wrapping_add(word(0)), b.wrapping_add(word(4)), c.wrapping_add(word(8)));
+        a = a.wrapping_add(word(0));
+        b = b.wrapping_add(word(4));
+        c = c.wrapping_add(word(8));
         rest = tail;
         if rest.is_empty() {
             c = (c ^ b).wrapping_sub(b.rotate_left(14));
@@ -51,7 +55,9 @@ pub fn name_hash(name: &[u8]) -> u32 {
 pub fn name_with_hash(hash: u32, salt: u32) -> Vec<u8> {
     const BYTES: u32 = 12;
     // A name of one block meets only the final mix, which is undone here step by step.
-    let (mut a, mut b, mut c): (u32, u32, u32) = (salt, 0, hash);
+    let mut a: u32 = salt;
+    let mut b: u32 = 0;
+    let mut c: u32 = hash;
     c = c.wrapping_add(b.rotate_left(24)) ^ b;
     for (first, second, third) in [(14, 4, 16), (25, 11, 14)] {
         b = b.wrapping_add(a.rotate_left(first)) ^ a;

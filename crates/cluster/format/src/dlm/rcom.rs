@@ -180,7 +180,8 @@ impl Rcom {
                 if !(1..=NAME_BYTES_MAX).contains(&lock.name_bytes.get().into()) {
                     return Err(bad_length("a lock without a name"));
                 }
-                let (lock, lvb) = (Box::new(*lock), lvb.to_vec());
+                let lock = Box::new(*lock);
+                let lvb = lvb.to_vec();
                 if kind == LOCK { RcomBody::Lock(lock, lvb) } else { RcomBody::LockReply(lock, lvb) }
             }
             found => return Err(Malformed::Kind { what: "rc_type", found }),

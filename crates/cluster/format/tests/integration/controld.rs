@@ -9,7 +9,8 @@ use crate::read::unpacked;
 
 fn captured() -> Vec<(Vec<u8>, Message)> {
     let all = unpacked("dlm_controld.messages");
-    let (mut rest, mut messages) = (&all[..], Vec::new());
+    let mut rest = &all[..];
+    let mut messages = Vec::new();
     while let Some((length, tail)) = rest.split_first_chunk() {
         let (bytes, tail) = tail.split_at(u32::from_le_bytes(*length) as usize);
         messages.push((bytes.to_vec(), Message::decode(bytes).unwrap()));

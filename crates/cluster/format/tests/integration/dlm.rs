@@ -40,7 +40,8 @@ fn every_captured_packet_is_decoded_and_encoded_to_the_same_bytes() {
 
 #[test]
 fn names_lead_to_the_same_numbers_and_nodes_as_in_the_kernel() {
-    let (mut names, mut lookups) = (BTreeSet::new(), 0);
+    let mut names = BTreeSet::new();
+    let mut lookups = 0;
     for (to, _, packet) in captured("dlm-two-mount-gfs2") {
         let Body::Message { lockspace, message: Message { kind, lock, extra } } = packet.body else {
             continue;
@@ -62,7 +63,8 @@ fn names_lead_to_the_same_numbers_and_nodes_as_in_the_kernel() {
 /// do likewise.
 #[test]
 fn acknowledgements_name_the_next_packet() {
-    let (mut next, mut acknowledged) = (BTreeMap::new(), 0);
+    let mut next = BTreeMap::new();
+    let mut acknowledged = 0;
     for (to, _, packet) in captured("dlm-two-mount-gfs2") {
         if let Some(sequence) = packet.sequence {
             let next = next.entry(packet.from).or_insert(0);

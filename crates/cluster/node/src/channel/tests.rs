@@ -6,7 +6,8 @@ use crate::host::System;
 
 /// A node whose certificate is self-signed, and shared by all nodes of the same `cluster`.
 fn node(root: &Path, cluster: &str, mode: Mode, key: Option<u8>) -> Channels {
-    let (directory, shared) = (tempfile::tempdir_in(root).unwrap().keep(), root.join(cluster));
+    let directory = tempfile::tempdir_in(root).unwrap().keep();
+    let shared = root.join(cluster);
     if !shared.exists() {
         let made = rcgen::generate_simple_self_signed([cluster.to_owned()]).unwrap();
         std::fs::write(&shared, made.signing_key.serialize_pem() + &made.cert.pem()).unwrap();
@@ -24,7 +25,8 @@ fn node(root: &Path, cluster: &str, mode: Mode, key: Option<u8>) -> Channels {
 /// Whether an exchange has used TLS, or `None` if the server has received no message.
 fn exchange(client: Channels, server: Channels) -> Option<bool> {
     let listener = server.network.listen(([127, 0, 0, 1], 0).into()).unwrap();
-    let (address, large) = (listener.address(), "x".repeat(100_000));
+    let address = listener.address();
+    let large = "x".repeat(100_000);
     let sent = large.clone();
     let caller = std::thread::spawn(move || {
         let mut channel = client.handshake(
@@ -36,7 +38,8 @@ fn exchange(client: Channels, server: Channels) -> Option<bool> {
         channel.to.send(&sent)?;
         channel.from.receive::<String>()
     });
-    let ((socket, from), (done, accepted)) = (listener.accept().unwrap(), mpsc::channel());
+    let (socket, from) = listener.accept().unwrap();
+    let (done, accepted) = mpsc::channel();
     Arc::new(Admission::default())
         .spawn(socket, from, move |socket, ticket| _ = done.send(server.accept(socket, ticket)));
     let mut channel = accepted.recv().unwrap().ok()?;
@@ -63,9 +66,11 @@ fn only_a_peer_with_the_same_key_can_read_messages() {
 
 #[test]
 fn tls_is_used_where_both_have_it_and_a_requirement_never_falls_back() {
-    let (root, modes) = (tempfile::tempdir().unwrap(), [Mode::Off, Mode::Preferred, Mode::Required]);
+    let root = tempfile::tempdir().unwrap();
+    let modes = [Mode::Off, Mode::Preferred, Mode::Required];
     let node = |mode| node(root.path(), "own", mode, Some(1));
-    let (clear, tls) = (Some(false), Some(true));
+    let clear = Some(false);
+    let tls = Some(true);
     assert_eq!(
         modes.map(|client| modes.map(|server| exchange(node(client), node(server)))),
         [[clear, clear, None], [clear, tls, tls], [None, tls, tls]]

@@ -87,7 +87,8 @@ impl DlmService {
             return Ok(());
         }
         state.addresses.extend(info.iter().map(|info| (self.me, vec![info.address])));
-        let (own, port) = (state.addresses.get(&self.me).into_iter().flatten(), self.port());
+        let own = state.addresses.get(&self.me).into_iter().flatten();
+        let port = self.port();
         let listeners = own.clone().map(|address| {
             self.host.listen((*address, port).into()).map_err(|source| AdminError::Listen {
                 address: *address,
@@ -102,7 +103,8 @@ impl DlmService {
             self.host.serve_lock_clients(Box::new(move |pid, socket| dlm.serve_client(pid, socket)))?;
         state.runs += 1;
         let number = state.runs;
-        (state.groups, state.was_abandoned) = (groups, false);
+        state.groups = groups;
+        state.was_abandoned = false;
         info.iter().for_each(|info| state.reachability = Reachability::new(info.token, info.consensus));
         let corosync_thread = self.settings().cloned().zip(info).map(|(settings, info)| {
             let dlm = Arc::clone(self);

@@ -90,10 +90,9 @@ impl DlmService {
                         state.move_client(number, resumed);
                         number = resumed;
                     }
-                    let (joins, needs_recovery) = (
-                        matches!(request, ClientRequest::Join(_)),
-                        matches!(request, ClientRequest::RequireRecovery | ClientRequest::Resume(_)),
-                    );
+                    let joins = matches!(request, ClientRequest::Join(_));
+                    let needs_recovery =
+                        matches!(request, ClientRequest::RequireRecovery | ClientRequest::Resume(_));
                     self.drive(&mut state, |manager, out| {
                         std::iter::once(request)
                             .chain(more)

@@ -118,7 +118,8 @@ impl DlmService {
     }
 
     fn dial(&self, source: Source, peer: IpAddr, may_fall_back: bool) -> Option<Connection> {
-        let (mode, port) = (self.tls.mode(), self.tls_port());
+        let mode = self.tls.mode();
+        let port = self.tls_port();
         if mode != Mode::Off {
             match self
                 .host

@@ -98,7 +98,8 @@ impl DlmService {
     ) -> Option<T> {
         let groups: &mut GroupState = state.groups.as_mut()?;
         let wall_s = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
-        let (now, mut outputs) = (Time { monotonic: now(), wall_s }, Vec::new());
+        let now = Time { monotonic: now(), wall_s };
+        let mut outputs = Vec::new();
         let mut step =
             Step { now, manager: &mut state.manager, outputs: &mut outputs, actions: &mut groups.actions };
         let result = act(&mut groups.controld, &mut step);
@@ -152,7 +153,9 @@ impl DlmService {
                 controld.poll(step);
             });
             let Some(groups) = &mut state.groups else { return Ok(()) };
-            if let Some(answered_at) = answered_at.filter(|_| !groups.controld.is_cut_off()) {
+            if let Some(answered_at) = answered_at
+                && !groups.controld.is_cut_off()
+            {
                 groups.lease_until = answered_at + token;
             }
             for action in std::mem::take(&mut groups.actions) {

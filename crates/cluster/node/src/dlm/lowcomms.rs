@@ -32,7 +32,8 @@ impl DlmService {
     /// Rejects the peers that a recovery, a request or a FIN handshake has long awaited without a connection. Call
     /// it every `RETRY_INTERVAL`.
     pub(super) fn watch_peers(self: &Arc<Self>, state: &mut State) {
-        let (is_on_corosync, may_lock) = (state.groups.is_some(), self.may_lock(state));
+        let is_on_corosync = state.groups.is_some();
+        let may_lock = self.may_lock(state);
         let lockspaces = state.manager.status();
         let is_member = |node: &NodeId| lockspaces.iter().any(|status| status.report.members.contains(node));
         // Members stay connected, because a firewall may let only one of them open a connection.
@@ -56,7 +57,8 @@ impl DlmService {
             }
         }
         let overdue = peers.tick(&unconnected, RETRY_INTERVAL);
-        let (timeout_s, mut to_probe) = (peers.timeout().as_secs(), peers.nodes_to_probe());
+        let timeout_s = peers.timeout().as_secs();
+        let mut to_probe = peers.nodes_to_probe();
         if !is_on_corosync {
             // Without a write lease, nothing else would notice that a rejected member's port has been opened.
             let is_stuck =
@@ -146,7 +148,8 @@ impl DlmService {
         mut reader: Box<dyn Read + Send>,
         mut ticket: Option<Ticket>,
     ) -> Result<(), Malformed> {
-        let (mut bytes, mut filled) = (vec![0; READ_BYTES], 0);
+        let mut bytes = vec![0; READ_BYTES];
+        let mut filled = 0;
         loop {
             match reader.read(&mut bytes[filled..]) {
                 Ok(0) => return Ok(()),
@@ -154,7 +157,8 @@ impl DlmService {
                 Err(why) if why.kind() == io::ErrorKind::Interrupted => continue,
                 Err(_) => return Ok(()),
             }
-            let (mut packets, mut read) = (Vec::new(), 0);
+            let mut packets = Vec::new();
+            let mut read = 0;
             while let Some((packet, length)) = Packet::decode(&bytes[read..filled])? {
                 read += length;
                 // Drop packets that claim to come from another node.

@@ -42,8 +42,9 @@ fn nodes_in(group: &str) -> Result<Vec<NodeId>, CorosyncError> {
 /// For a node with `dlm_controld`'s protocol: fails if a cluster daemon has the coordinator's.
 pub(super) fn exclude_coordinated() -> Result<(), ProtocolError> {
     // A daemon may start or exit between two queries.
-    let (before, daemons, after) =
-        (nodes_in(CONTROLD_GROUP)?, nodes_in(DAEMON_GROUP)?, nodes_in(CONTROLD_GROUP)?);
+    let before = nodes_in(CONTROLD_GROUP)?;
+    let daemons = nodes_in(DAEMON_GROUP)?;
+    let after = nodes_in(CONTROLD_GROUP)?;
     let other = daemons.into_iter().find(|node| !before.contains(node) && !after.contains(node));
     other.map_or(Ok(()), |node| Err(ProtocolError::Coordinated(node)))
 }

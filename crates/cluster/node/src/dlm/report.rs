@@ -14,7 +14,8 @@ use super::DlmService;
 impl DlmService {
     /// One entry of `lockstep status` for each lockspace, with its counts and links. `name` names a peer.
     pub fn report(&self, name: impl Fn(IpAddr) -> String) -> Vec<Subject> {
-        let (mut subjects, links) = (self.count(), self.links());
+        let mut subjects = self.count();
+        let links = self.links();
         let late = self.late_peers();
         for subject in &mut subjects {
             self.tls.report(subject, &links, &name);
@@ -70,8 +71,8 @@ impl DlmService {
     fn count(&self) -> Vec<Subject> {
         let manager = &self.state().manager;
         let counted = |space: &LockspaceStatus| {
-            let (mut subject, (locks, waiting)) =
-                (describe(space), manager.lock_counts(&space.name).unwrap_or_default());
+            let mut subject = describe(space);
+            let (locks, waiting) = manager.lock_counts(&space.name).unwrap_or_default();
             subject.measure(&metric::LOCKSPACE_MEMBERS, space.report.members.len() as u64);
             subject.measure(&metric::LOCKSPACE_LOCKS, locks as u64);
             subject.measure(&metric::LOCKSPACE_WAITING_LOCKS, waiting as u64);

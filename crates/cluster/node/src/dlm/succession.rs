@@ -150,9 +150,12 @@ impl DlmService {
     /// If the lock manager cannot listen again.
     pub(crate) fn resume(self: &Arc<Self>, snapshot: LockSnapshot<Manager>) -> io::Result<()> {
         let mut state = self.state();
-        (state.reports, state.manager) = (snapshot.manager.reports(), snapshot.manager);
-        (state.incarnation, state.incarnations) = (snapshot.incarnation, snapshot.incarnations);
-        (state.pinned, state.last_id) = (snapshot.pinned, snapshot.last_id);
+        state.reports = snapshot.manager.reports();
+        state.manager = snapshot.manager;
+        state.incarnation = snapshot.incarnation;
+        state.incarnations = snapshot.incarnations;
+        state.pinned = snapshot.pinned;
+        state.last_id = snapshot.last_id;
         let mut clients = Vec::new();
         for (client, pid, socket) in snapshot.claimed {
             let stream = SystemSocket::shared(socket);

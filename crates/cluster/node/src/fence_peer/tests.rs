@@ -31,7 +31,8 @@ impl Cluster<'_> {
     }
 
     fn cib(&self) -> Element {
-        let (mut nodes, mut states) = (String::new(), String::new());
+        let mut nodes = String::new();
+        let mut states = String::new();
         for (id, words) in self.nodes() {
             let name = words[0];
             let host =

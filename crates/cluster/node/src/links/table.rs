@@ -33,8 +33,8 @@ fn resolve_all(settings: &Settings, with_witness: bool) -> Result<Addresses, Sta
             node.addresses.iter().map(|name| resolve(name, settings)).collect::<Result<_, _>>()?,
         );
     }
-    if let Some(Witness { location: WitnessLocation::Machine(host), .. }) =
-        settings.witness.as_ref().filter(|_| with_witness)
+    if let Some(Witness { location: WitnessLocation::Machine(host), .. }) = settings.witness.as_ref()
+        && with_witness
     {
         all.insert(WITNESS, vec![resolve(host, settings)?]);
     }

@@ -32,8 +32,10 @@ pub fn handle_request(
 
 impl State {
     pub(super) fn status(&self) -> Status {
-        let (settings, now) = (&self.settings, now());
-        let (backend, rule) = (&self.backend, self.backend.rule());
+        let settings = &self.settings;
+        let now = now();
+        let backend = &self.backend;
+        let rule = self.backend.rule();
         let view = backend.view();
         // A lease from an earlier view proves nothing about the nodes outside this one.
         let lease = Some(self.write_lease).filter(|lease| lease.view == view.id);

@@ -103,7 +103,8 @@ impl Node {
             return Err(CorosyncError::NodeId { actual: known, configured: self.id });
         }
         self.state().corosync_problem = None;
-        let (mut ring_state, mut waits_since) = (RingState::default(), Some(Instant::now()));
+        let mut ring_state = RingState::default();
+        let mut waits_since = Some(Instant::now());
         while !shutdown.is_set() {
             corosync::wait(&[group.socket(), quorum.socket()], self.heartbeat_interval());
             // Corosync would queue the group's changes for ever.
@@ -111,8 +112,9 @@ impl Node {
             for callback in group.events()? {
                 match callback {
                     GroupEvent::Ring(number) => {
-                        (ring_state.ring, ring_state.is_new, ring_state.waits_for_ring) =
-                            (number, true, false);
+                        ring_state.ring = number;
+                        ring_state.is_new = true;
+                        ring_state.waits_for_ring = false;
                     }
                     GroupEvent::ConfigChange { members, left, .. } => {
                         ring_state.waits_for_ring |=

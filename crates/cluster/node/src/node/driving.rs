@@ -75,7 +75,8 @@ impl State {
             "cluster membership changed"
         );
         self.fencing.install_view(&members);
-        (self.unblocking, self.installed_at) = (Unblocking::default(), now());
+        self.unblocking = Unblocking::default();
+        self.installed_at = now();
         self.exclusions.install_view();
         self.absences.install(before, &view.members);
         self.awaited.retain(|node| view.members.iter().all(|member| member.node != *node));

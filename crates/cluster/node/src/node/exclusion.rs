@@ -161,7 +161,8 @@ mod tests {
             (2, 1, &[1], &[1, 2]),
         ];
         for (nodes, witness_votes, failed, expected) in rows {
-            let (config, members) = (QuorumRule::of_equals(nodes, witness_votes), Vec::from_iter(1..=nodes));
+            let config = QuorumRule::of_equals(nodes, witness_votes);
+            let members = Vec::from_iter(1..=nodes);
             let mut exclusions = Exclusions::new(1, &config);
             record(&mut exclusions, &[]);
             for round in 1..=FAILURES_UNTIL_EXCLUSION + 1 {

@@ -32,7 +32,9 @@ pub struct Farewell {
 impl Node {
     /// Announces the leave until all that matter have heard of it, for at most a token.
     pub(super) fn announce_leave(&self, buffer: &mut [u8]) -> io::Result<Farewell> {
-        let (me, until, mut farewell) = (self.me(), now() + self.token(), self.state().begin_farewell());
+        let me = self.me();
+        let until = now() + self.token();
+        let mut farewell = self.state().begin_farewell();
         let knows_of_leave = |heartbeat: &Heartbeat| {
             heartbeat.is_leaving || heartbeat.entries.iter().any(|entry| entry.member == me && entry.is_gone)
         };
@@ -58,7 +60,8 @@ impl Node {
     /// Disarms the watchdog, and lets DRBD write without the cluster, as far as that is safe.
     pub fn release(&self, farewell: &Farewell, has_active_resources: bool) {
         let state = self.state();
-        let (me, was_leased) = (state.backend.me(), state.write_lease.until.0 != 0);
+        let me = state.backend.me();
+        let was_leased = state.write_lease.until.0 != 0;
         let is_awaited = has_active_resources && !farewell.uninformed.is_empty();
         let keeps_watchdog = farewell.is_reset_due || is_awaited && state.fencing.promises().of(me).is_some();
         let keeps_lease = is_awaited
@@ -80,7 +83,8 @@ impl Node {
 
 impl State {
     fn begin_farewell(&self) -> Farewell {
-        let (me, view) = (self.backend.me(), self.backend.view());
+        let me = self.backend.me();
+        let view = self.backend.view();
         let members = view.members.iter().filter(|member| **member != me && !self.backend.is_gone(**member));
         // A node outside a view with a lease learns of its eviction, and then assumes nothing about this one.
         let lacks_lease = !is_lease_valid(view, now(), &self.write_lease);

@@ -135,9 +135,11 @@ impl Fencer {
 
         let before = std::mem::replace(&mut state.fencing.devices, Arc::clone(&devices));
         drop(state);
-        let (own, timeout) = (self.node.own_name(), configuration.options.fence_timeout);
+        let own = self.node.own_name();
+        let timeout = configuration.options.fence_timeout;
         for device in devices.usable_by(own).filter(|device| before.get(device.id(), own) != Some(device)) {
-            let (runner, device) = (Arc::clone(&self.runner), device.clone());
+            let runner = Arc::clone(&self.runner);
+            let device = device.clone();
             threads::spawn(move || runner.prepare(&device, timeout));
         }
     }

@@ -35,7 +35,8 @@ impl Node {
 
     /// Waits up to `timeout`, and takes one datagram from each link. Junk ends the wait too, so it cannot delay the timers.
     pub(super) fn receive_events(&self, buffer: &mut [u8], timeout: Duration) -> io::Result<Vec<Event>> {
-        let (sockets, mut events) = (self.state().links.sockets(), Vec::new());
+        let sockets = self.state().links.sockets();
+        let mut events = Vec::new();
         self.host.await_datagram(&sockets, timeout)?;
         for socket in sockets {
             match socket.receive_from(buffer) {

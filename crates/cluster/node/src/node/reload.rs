@@ -96,7 +96,8 @@ impl Prepared {
 impl Node {
     /// Directs a reload on all members.
     pub(super) fn reload(&self) -> Result<(), ReloadError> {
-        let (members, ticket) = (self.members(), new_incarnation());
+        let members = self.members();
+        let ticket = new_incarnation();
         let run = |phase| self.run_step(&members, Step { ticket, phase });
         let prepared = run(Phase::Prepare).map_err(|(node, why)| ReloadError::Refused { node, why });
         if let Err(why) = prepared.and_then(|all| require_same(&all)) {

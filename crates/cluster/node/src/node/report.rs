@@ -36,7 +36,8 @@ impl Node {
 impl State {
     pub(super) fn describe(&self) -> Subject {
         let status = self.status();
-        let (votes, needed) = (status.total_votes(), status.needed_votes());
+        let votes = status.total_votes();
+        let needed = status.needed_votes();
         // A new view briefly has no write lease, even after a join. The previous view's lease covers the gap.
         let is_quorate = self.write_lease.until > now();
         let members: Vec<&str> =
@@ -129,8 +130,9 @@ impl State {
             }
         }
         for (node, terms) in self.backend.builtin().iter().flat_map(|own| own.differing_nodes()) {
-            let (name, token_ms, votes) =
-                (name_of(node), terms.token.as_millis(), terms.rule.expected_votes());
+            let name = name_of(node);
+            let token_ms = terms.token.as_millis();
+            let votes = terms.rule.expected_votes();
             let reason = format!(
                 "{name} has other votes or timeouts: a token of {token_ms} ms, and {votes} expected votes"
             );
@@ -180,7 +182,8 @@ fn unblock_command(status: &Status, absent: &[&str]) -> String {
 }
 
 fn why_no_lease(status: &Status, state: &State, absent: &str) -> String {
-    let (votes, needed) = (status.total_votes(), status.needed_votes());
+    let votes = status.total_votes();
+    let needed = status.needed_votes();
     if votes < needed {
         format!("this partition has {votes} of the {needed} votes needed")
     } else if absent.is_empty() {

@@ -126,7 +126,8 @@ impl Node {
             now(),
             checkpoint,
         )));
-        (state.absences, state.times) = (Absences::from_records(snapshot.absences), snapshot.times);
+        state.absences = Absences::from_records(snapshot.absences);
+        state.times = snapshot.times;
         state.exclusions = Exclusions::of_member(self.id);
         state.fencing.restore_promises(snapshot.promises);
         Ok(())

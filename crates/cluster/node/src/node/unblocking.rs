@@ -66,7 +66,8 @@ impl Fencer {
 
     /// Waits for a member that has just been turned off to drop out. Returns as soon as its heartbeats show that it is on.
     fn await_loss(&self, node: NodeId) {
-        let (began, interval) = (Instant::now(), self.node.heartbeat_interval());
+        let began = Instant::now();
+        let interval = self.node.heartbeat_interval();
         let is_going = |state: &mut State| {
             let is_heard = state.links.is_heard(node, began.elapsed().saturating_sub(interval));
             node != self.node.id
@@ -101,7 +102,8 @@ impl Fencer {
             return Err(Refusal::TooMany { expected, votes: status.total_votes() });
         }
         let absent = || status.nodes.iter().filter(|node| !node.is_member);
-        let (fences, absences) = (state.options.is_fencing_enabled, state.absences.states());
+        let fences = state.options.is_fencing_enabled;
+        let absences = state.absences.states();
         drop(state);
         absent().try_for_each(|node| self.require_silence(node.id))?;
         let mut done: Vec<String> = Vec::new();

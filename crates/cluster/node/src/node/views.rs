@@ -48,7 +48,8 @@ impl State {
 
     /// Activates the pending write lease if its view has been saved. Corosync's views need no saving.
     pub(super) fn activate_pending_lease(&mut self) {
-        let (own, remembered) = (self.backend.last_write_view().is_some(), self.persisted_view);
+        let own = self.backend.last_write_view().is_some();
+        let remembered = self.persisted_view;
         if let Some(lease) = self.pending_lease.take_if(|lease| !own || lease.view == remembered) {
             if self.write_lease.view != lease.view {
                 tracing::info!("quorum acquired: this node holds a write lease");

@@ -238,7 +238,8 @@ impl Term<'_> {
                     follower.send(&CoordinatorMessage::Capable);
                 }
                 if follower.absences != absence_states {
-                    (follower.absences, follower.sent_absent) = (absence_states, None);
+                    follower.absences = absence_states;
+                    follower.sent_absent = None;
                 }
                 let has_recovered = std::mem::replace(&mut follower.is_evicted, is_evicted) && !is_evicted;
                 let answered: Vec<(u64, Requester)> =
@@ -247,8 +248,10 @@ impl Term<'_> {
                 let report = MemberReport { report, attributes, received: number, pending, is_leaving };
                 self.controller.receive(name, report, now());
                 answered.into_iter().for_each(|(_, requester)| self.reply(requester, Reply::Done));
-                for follower in self.followers.values_mut().filter(|_| has_recovered) {
-                    follower.send(&CoordinatorMessage::AnnounceAddresses);
+                if has_recovered {
+                    for follower in self.followers.values_mut() {
+                        follower.send(&CoordinatorMessage::AnnounceAddresses);
+                    }
                 }
             }
         }

@@ -131,7 +131,9 @@ impl ResourceService {
             let unshared = Arc::clone(&unshared);
             move |cib: &String| unshared.save().and_then(|()| store.write(cib))
         });
-        let (unmounter, state, changed) = (Mutex::default(), Mutex::new(state), Condvar::new());
+        let unmounter = Mutex::default();
+        let state = Mutex::new(state);
+        let changed = Condvar::new();
         Ok(Arc::new(Self { node, fencer, channels, dlm, saver, unshared, unmounter, state, changed }))
     }
 
@@ -146,7 +148,8 @@ impl ResourceService {
     /// Runs recurring monitors, delayed attributes and date rules on time, and reports changes of SBD's slots, until the
     /// shutdown flag is set.
     pub fn keep_time(self: &Arc<Self>, shutdown: &Shutdown) {
-        let (mut state, mut slots) = (self.state(), SbdSlots::new());
+        let mut state = self.state();
+        let mut slots = SbdSlots::new();
         while !shutdown.is_set() {
             if std::mem::replace(&mut slots, self.node.sbd_slots()) != slots {
                 state.queue_report();

@@ -15,7 +15,8 @@ fn heartbeat() -> Heartbeat {
 
 #[test]
 fn decoding_needs_the_same_key_and_cluster_name() {
-    let (ours, plain) = (codec(9, Some(1)), codec(9, None));
+    let ours = codec(9, Some(1));
+    let plain = codec(9, None);
     let sealed = ours.encode_heartbeat(&heartbeat());
     assert_eq!(codec(9, Some(1)).decode_heartbeat(&sealed), Ok(heartbeat()));
     assert_eq!(codec(9, Some(2)).decode_heartbeat(&sealed), Err(DecodeError::Key));
@@ -46,7 +47,9 @@ fn a_heartbeat_without_terms_is_never_accepted() {
 #[test]
 fn two_machines_understand_each_other_at_every_step_of_a_change_of_key() {
     for (old, new) in [(Some(1), Some(2)), (None, Some(2)), (Some(1), None)] {
-        let (a, b, stale) = (codec(9, old), codec(9, old), codec(9, old));
+        let a = codec(9, old);
+        let b = codec(9, old);
+        let stale = codec(9, old);
         let hears = |to: &Codec, from: &Codec| to.unseal(&[], &from.seal(&[], b"x")).is_ok();
         let key = new.map(|key| [key; 32]);
         let steps: [&dyn Fn(&Codec); 3] =

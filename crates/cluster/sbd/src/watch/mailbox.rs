@@ -91,7 +91,8 @@ impl<'a> Reader<'a> {
     }
 
     fn follow(&mut self) -> Result<Infallible, DiskError> {
-        let (settings, activity) = (&self.watcher.settings, Activity::default());
+        let settings = &self.watcher.settings;
+        let activity = Activity::default();
         let path = &settings.devices[self.device];
         let disk = Disk::open(path, &activity)?;
         let header = disk.header()?;
@@ -124,7 +125,8 @@ impl<'a> Reader<'a> {
                     }
                 }
                 Some(Message::Test) | None => {
-                    let (message, device) = (mailbox.message_name(), path.display());
+                    let message = mailbox.message_name();
+                    let device = path.display();
                     tracing::info!(%device, from = mailbox.sender, "received the message `{message}`");
                     disk.post(&slot, Message::Clear, "")?;
                 }

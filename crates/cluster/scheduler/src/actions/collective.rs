@@ -58,8 +58,8 @@ impl<'a> Plan<'a> {
             let steps = [Step::Demote, Step::Stop, Step::Start, Step::Promote];
             for (index, &earlier) in steps.iter().enumerate() {
                 for &later in &steps[index + 1..] {
-                    let (first, then) =
-                        (Task::Announced(Phase::Post, earlier), Task::Announce(Phase::Pre, later));
+                    let first = Task::Announced(Phase::Post, earlier);
+                    let then = Task::Announce(Phase::Pre, later);
                     self.order((clone, first), (clone, then), Link::SEQUENCE);
                 }
             }

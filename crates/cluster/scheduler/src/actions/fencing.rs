@@ -90,8 +90,8 @@ impl<'a> Plan<'a> {
             self[action].is_runnable = true;
             if self.cluster[primitive].needs_fencing() {
                 self.connect(fence, action, Link::SEQUENCE);
-                if let Some(outer) =
-                    self.find(self.cluster[primitive].root, STOP, None).filter(|_| task == STOP)
+                if let Some(outer) = self.find(self.cluster[primitive].root, STOP, None)
+                    && task == STOP
                 {
                     self.connect(fence, outer, Link::SEQUENCE);
                 }
@@ -111,7 +111,9 @@ impl<'a> Plan<'a> {
             let is_left_running = own.state.is_in_maintenance
                 || self.cluster[node].is_in_maintenance
                 || !own.state.is_managed && !own.state.is_blocked;
-            if let Some(stop) = self.find(primitive, STOP, Some(node)).filter(|_| !is_left_running) {
+            if let Some(stop) = self.find(primitive, STOP, Some(node))
+                && !is_left_running
+            {
                 self[stop].is_required = true;
                 self.order(stop, shutdown, Link::SEQUENCE | Link::NEEDS_FIRST);
             }

@@ -116,7 +116,8 @@ impl<'a> Plan<'a> {
         }
         if own.state.partial_migration.is_some() {
             if !(course.migrates && own.state.running_on.len() == 2 && own.state.partial_migration == path) {
-                (course.must_restart, course.migrates) = (true, false);
+                course.must_restart = true;
+                course.migrates = false;
                 self.cluster[resource].state.partial_migration = None;
             }
         } else if self.cluster.is_multiply_active(resource) {

@@ -101,7 +101,8 @@ impl<'a> Plan<'a> {
     /// A monitor for the role `Stopped` runs on every node but the resource's own.
     fn watch_inactive(&mut self, resource: ResourceId, key: OperationKey<'a>) {
         let own = &self.cluster[resource];
-        let (host, is_managed) = (own.assignment.node, own.state.is_managed);
+        let host = own.assignment.node;
+        let is_managed = own.state.is_managed;
         if !own.is_unique {
             return;
         }
@@ -120,7 +121,9 @@ impl<'a> Plan<'a> {
             self[monitor].expected_code = exit_code::NOT_RUNNING;
             self[monitor].is_runnable &=
                 self.cluster[node].is_clean() && !self.cluster[node].is_in_maintenance;
-            if let Some(probe) = self.find(resource, Task::Probe, Some(node)).filter(|_| is_managed) {
+            if let Some(probe) = self.find(resource, Task::Probe, Some(node))
+                && is_managed
+            {
                 self.connect(probe, monitor, Link::NEEDS_FIRST);
             }
             if let Some(stop) = self.find(resource, STOP, Some(node)) {

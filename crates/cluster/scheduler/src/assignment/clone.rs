@@ -45,8 +45,8 @@ impl<'a> Assigner<'_, 'a> {
         for link in self[clone].preferences.dependents.clone() {
             if self.has_influence(link, clone) {
                 let how = Influence { spares_nodes: true, ..Influence::default() };
-                let (own, dependent) =
-                    (self[clone].assignment.scores.clone(), self.colocations[link].dependent);
+                let own = self[clone].assignment.scores.clone();
+                let dependent = self.colocations[link].dependent;
                 self[clone].assignment.scores = self.influenced(own, dependent, link, how);
             }
         }
@@ -223,8 +223,9 @@ impl<'a> Assigner<'_, 'a> {
             for (part, scores, note_count, next_role) in &saved {
                 self.release(*part);
                 let part = &mut self[*part];
-                (part.assignment.stage, part.assignment.scores, part.assignment.next_role) =
-                    (Stage::Unassigned, scores.clone(), *next_role);
+                part.assignment.stage = Stage::Unassigned;
+                part.assignment.scores = scores.clone();
+                part.assignment.next_role = *next_role;
                 part.assignment.notes.truncate(*note_count);
             }
             if chosen.is_none() {

@@ -119,7 +119,9 @@ impl<'a> Assigner<'_, 'a> {
     fn follow_clone(&mut self, dependent: ResourceId, clone: ResourceId, set: &CloneSet, link: usize) {
         let colocation = self.colocations[link];
         let is_mandatory = colocation.score == Score::INFINITY;
-        if let Some(role) = colocation.primary_role.filter(|_| set.is_promotable) {
+        if let Some(role) = colocation.primary_role
+            && set.is_promotable
+        {
             if !self.is_placed(dependent) {
                 return self.follow_instances_in_role(dependent, clone, role, link);
             }

@@ -110,7 +110,9 @@ impl<'a> Assigner<'_, 'a> {
             attribute: None,
             has_influence,
         };
-        if let Some(container) = self[resource].container.filter(|_| self[resource].state.is_managed) {
+        if let Some(container) = self[resource].container
+            && self[resource].state.is_managed
+        {
             self.colocations.push(implied(resource, container, true));
         }
         if matches!(self[resource].kind, Kind::Group(group) if group.is_colocated) {

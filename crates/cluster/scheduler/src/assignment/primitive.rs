@@ -21,10 +21,8 @@ impl<'a> Assigner<'_, 'a> {
                 let links = links.iter().copied();
                 links.filter(|&link| self.colocations[link].score.is_infinite() == is_mandatory).collect()
             };
-            let (primaries, dependents) = (
-                of_kind(&self[resource].preferences.primaries),
-                of_kind(&self[resource].preferences.dependents),
-            );
+            let primaries = of_kind(&self[resource].preferences.primaries);
+            let dependents = of_kind(&self[resource].preferences.dependents);
             primaries.into_iter().for_each(|link| self.follow_primary(resource, link));
             dependents.into_iter().for_each(|link| self.heed_dependent(resource, link));
         }
@@ -59,8 +57,8 @@ impl<'a> Assigner<'_, 'a> {
             .then(|| (self[resource].assignment.scores.clone(), self[resource].assignment.notes.len()));
         self.assign_primary(colocation.primary);
         self.follow(resource, colocation.primary, link);
-        if let Some((scores, note_count)) =
-            saved.filter(|_| !self.has_usable_node(&self[resource].assignment.scores))
+        if let Some((scores, note_count)) = saved
+            && !self.has_usable_node(&self[resource].assignment.scores)
         {
             self[resource].assignment.scores = scores;
             self[resource].assignment.notes.truncate(note_count);

@@ -135,7 +135,8 @@ impl<'a> Assigner<'_, 'a> {
                 continue;
             }
             let how = Influence { spares_nodes: true, excluded: Some(clone), ..Influence::default() };
-            let (before, cause) = (self[clone].assignment.scores.clone(), Cause::Dependent(link));
+            let before = self[clone].assignment.scores.clone();
+            let cause = Cause::Dependent(link);
             let after = self.influenced(before.clone(), dependent, link, how);
             for &(instance, node) in &candidates {
                 if let Some((old, new)) =

@@ -27,7 +27,8 @@ impl<'a> Plan<'a> {
 
     fn order_primitive(&mut self, id: ResourceId) {
         let Resource { container, requires, .. } = self.cluster[id];
-        let (role, node) = (self.cluster[id].state.role, self.cluster[id].assignment.node);
+        let role = self.cluster[id].state.role;
+        let node = self.cluster[id].assignment.node;
         self.order_own(id, STOP, START, Link::SEQUENCE | Link::REQUIRES_THEN | Link::RESTART);
         if self.cluster.root(id).is_promotable() || role == Role::Promoted {
             self.order_own(id, DEMOTE, STOP, Link::DEMOTE_FIRST);
@@ -37,7 +38,9 @@ impl<'a> Plan<'a> {
                 self.order_own(id, DEMOTE, PROMOTE, Link::REQUIRES_THEN);
             }
         }
-        if let Some(node) = node.filter(|_| requires == Requires::Unfencing) {
+        if let Some(node) = node
+            && requires == Requires::Unfencing
+        {
             let unfence = self.node_action(node, Task::Unfence);
             self.order(unfence, (id, START), Link::REQUIRES_THEN);
         }
@@ -75,13 +78,14 @@ impl<'a> Plan<'a> {
         self.order_own(id, START, STARTED, Link::NEEDS_FIRST);
         let is_promotable = self.cluster.root(id).is_promotable();
         let count: usize = if is_promotable { 2 } else { 1 };
-        let (ups, downs) = (&[Step::Start, Step::Promote][..count], &[Step::Stop, Step::Demote][..count]);
+        let ups = &[Step::Start, Step::Promote][..count];
+        let downs = &[Step::Stop, Step::Demote][..count];
         let mandatory = Link::REQUIRES_THEN | Link::NEEDS_FIRST;
         let members = self.cluster[id].children.clone();
         for (index, &member) in members.iter().enumerate() {
             self.order_within(member);
-            let (is_first, is_last) =
-                (group.is_ordered && index == 0, group.is_ordered && index + 1 == members.len());
+            let is_first = group.is_ordered && index == 0;
+            let is_last = group.is_ordered && index + 1 == members.len();
             for &step in downs {
                 let begin = if is_last { Link::REQUIRES_THEN } else { Link::NONE };
                 self.order((id, Task::Do(step)), (member, Task::Do(step)), begin | Link::KEEPS_FIRST);
@@ -165,7 +169,9 @@ impl<'a> Plan<'a> {
                 self.order((id, DEMOTE), (instance, DEMOTE), Link::KEEPS_FIRST);
                 self.order((instance, DEMOTE), (id, DEMOTED), Link::KEEPS_THEN);
             }
-            if let Some(previous) = previous.replace(instance).filter(|_| set.is_ordered) {
+            if let Some(previous) = previous.replace(instance)
+                && set.is_ordered
+            {
                 for &step in self.steps(id) {
                     let is_up = matches!(step, Step::Start | Step::Promote);
                     let (first, then) = if is_up { (previous, instance) } else { (instance, previous) };

@@ -83,7 +83,8 @@ impl<'a> Plan<'a> {
 
     /// Adds an edge, unless an existing one implies it.
     pub fn connect(&mut self, first: ActionId, then: ActionId, link: Link) {
-        let (outgoing, incoming) = (&self[first].after, &self[then].before);
+        let outgoing = &self[first].after;
+        let incoming = &self[then].before;
         let mut existing = if outgoing.len() < incoming.len() { outgoing } else { incoming }
             .iter()
             .map(|&edge| self.edges[edge]);

@@ -62,8 +62,8 @@ impl<'a> Plan<'a> {
             return;
         }
         for instance in self.cluster[clone].children.clone() {
-            if let Some(start) =
-                self.find(instance, START, None).filter(|_| !self.cluster[instance].is_active())
+            if let Some(start) = self.find(instance, START, None)
+                && !self.cluster[instance].is_active()
             {
                 self.connect(probe, start, Link::SEQUENCE | Link::NEEDS_FIRST);
             }

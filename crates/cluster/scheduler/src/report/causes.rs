@@ -106,7 +106,8 @@ fn primary(cluster: &Cluster<'_>, colocation: &Colocation<'_>, is_against: bool)
         Some(Role::Unpromoted) => "the unpromoted ",
         _ => "",
     };
-    let (name, origin) = (cluster[colocation.primary].name, origin(cluster, colocation));
+    let name = cluster[colocation.primary].name;
+    let origin = origin(cluster, colocation);
     match (colocation.score > Score::ZERO, is_against) {
         (false, _) => format!("it avoids {role}{name} ({origin})"),
         (true, true) => format!("it needs {role}{name}, which does not run there ({origin})"),

@@ -39,7 +39,8 @@ pub fn list(plan: &Plan<'_>, primitives: &[ResourceId]) -> Vec<Change> {
 
 /// The lines after `  * `, with Pacemaker's column widths. Like Pacemaker, it leaves out shutdowns.
 pub fn summary(changes: &[Change]) -> Vec<String> {
-    let (mut id_width, mut details_width): (usize, usize) = (5, 5);
+    let mut id_width: usize = 5;
+    let mut details_width: usize = 5;
     for change in changes {
         if let Change::Resource { resource, details, .. } = change {
             id_width = if resource.len() > id_width { resource.len() + 2 } else { id_width };
@@ -68,11 +69,13 @@ fn current_role(resource: &Resource<'_>) -> Role {
 
 fn lines(plan: &Plan<'_>, id: ResourceId) -> Vec<Line> {
     let own = &plan.cluster[id];
-    let (from, to) = (plan.cluster.current_node(id), own.assignment.node);
+    let from = plan.cluster.current_node(id);
+    let to = own.assignment.node;
     if !own.state.is_managed || from.is_none() && (to.is_none() || own.state.is_orphan) {
         return Vec::new();
     }
-    let (role, next_role) = (current_role(own), own.assignment.next_role.unwrap_or(Role::Stopped));
+    let role = current_role(own);
+    let next_role = own.assignment.next_role.unwrap_or(Role::Stopped);
     let required = |action: Option<ActionId>| action.filter(|&action| plan[action].is_required);
     let [start, promote, demote] = [START, PROMOTE, DEMOTE].map(|task| {
         plan.all(id, task).find(|&own| to.is_none() || plan[own].node.is_none() || plan[own].node == to)
@@ -130,7 +133,8 @@ fn lines(plan: &Plan<'_>, id: ResourceId) -> Vec<Line> {
 
 fn describe(plan: &Plan<'_>, id: ResourceId, line: Line) -> Option<Change> {
     let own = &plan.cluster[id];
-    let (role, next_role) = (current_role(own), own.assignment.next_role.unwrap_or(Role::Stopped));
+    let role = current_role(own);
+    let next_role = own.assignment.next_role.unwrap_or(Role::Stopped);
     let shows_roles = role > Role::Started || next_role > Role::Unpromoted;
     let name = |node: Option<NodeId>| node.map(|node| plan.cluster[node].name);
     let stays = line.to.is_none() || line.from == line.to && role == next_role;

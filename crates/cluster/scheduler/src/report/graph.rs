@@ -154,7 +154,8 @@ fn is_unmanaged(plan: &Plan<'_>, action: &actions::Action<'_>) -> bool {
 
 /// Whether `then` must wait. If `first` is not wanted, it then waits for ever.
 fn holds(plan: &Plan<'_>, &Edge { first, then, link }: &Edge, is_first_wanted: bool) -> bool {
-    let (first, then) = (&plan[first], &plan[then]);
+    let first = &plan[first];
+    let then = &plan[then];
     let is_elsewhere = first.node.zip(then.node).is_some_and(|(one, other)| one != other);
     let is_void = link == Link::NONE
         || link.has(Link::SAME_NODE) && (is_elsewhere || !first.is_required)
@@ -257,8 +258,10 @@ fn fence_delay(cluster: &Cluster<'_>, target: NodeId) -> Duration {
     let mut priorities: Vec<i64> = vec![0; cluster.nodes.len()];
     for resource in cluster.resources.iter().filter(|own| own.is_primitive() && !own.state.is_failed) {
         let priority: i64 = resource.options.priority.value().into();
-        for node in resource.state.running_on.iter().filter(|_| priority != 0) {
-            priorities[node.0] += priority + i64::from(resource.state.role == Role::Promoted);
+        if priority != 0 {
+            for node in resource.state.running_on.iter() {
+                priorities[node.0] += priority + i64::from(resource.state.role == Role::Promoted);
+            }
         }
     }
     let own = priorities[target.0];

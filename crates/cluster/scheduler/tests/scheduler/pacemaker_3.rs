@@ -138,7 +138,8 @@ fn a_pending_monitor_does_not_keep_failures_from_expiring() {
     let configuration = "primitive a Dummy op monitor interval=10 on-fail=block meta failure-timeout=50";
     let mut cluster = Cluster::new(configuration, "a:start/1,monitor,stop");
     let monitor = &mut cluster.status.nodes[0].resources[0].operations[1];
-    (monitor.execution, monitor.exit_code) = (ExecutionStatus::Pending, exit_code::UNKNOWN);
+    monitor.execution = ExecutionStatus::Pending;
+    monitor.exit_code = exit_code::UNKNOWN;
     assert_eq!(summary(&cluster.schedule()), "Start a n1");
 }
 
@@ -151,7 +152,9 @@ fn a_member_without_a_controller_is_fenced_after_the_pending_timeout() {
             format!("primitive st stonith:fence_dummy; property node-pending-timeout={timeout}");
         let mut cluster = Cluster::new(&configuration, "st | PENDING");
         let node = &mut cluster.status.nodes[1];
-        (node.has_controller, node.expected, node.member_since_s) = (false, None, Some(NOW_S - 100));
+        node.has_controller = false;
+        node.expected = None;
+        node.member_since_s = Some(NOW_S - 100);
         let transition = cluster.schedule();
         assert_eq!((summary(&transition) == "Fence reboot n2", transition.recheck_s), (is_fenced, recheck_s));
     }

@@ -68,7 +68,8 @@ pub fn run(shell: &mut Shell, command: &Configure) -> CommandResult {
             Edit::Rename { old: old.clone(), new: new.clone() }
         }
         Configure::Modgroup { group, action, member, side, neighbour } => {
-            let (group, member) = (group.clone(), member.clone());
+            let group = group.clone();
+            let member = member.clone();
             let position = match (side.as_deref(), neighbour.clone()) {
                 (Some("before"), Some(neighbour)) => Position::Before(neighbour),
                 (_, Some(neighbour)) => Position::After(neighbour),

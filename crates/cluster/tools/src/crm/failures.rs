@@ -44,7 +44,8 @@ mod tests {
 
     fn failed_starts(times_s: &[(&str, u64)]) -> Failures {
         let instance = |at_s| {
-            let (operation, output) = (Verb::Start, String::new());
+            let operation = Verb::Start;
+            let output = String::new();
             let failure = OpResult { operation, interval_ms: 0, at_s, took_ms: 0, status: Some(1), output };
             Instance { failure: Some(failure), ..Instance::default() }
         };

@@ -189,7 +189,9 @@ fn show(only: Option<&str>) -> CommandResult {
         }
     };
     states.retain(|(name, ..)| only.is_none_or(|only| only == name));
-    if let Some(name) = only.filter(|_| states.is_empty()) {
+    if let Some(name) = only
+        && states.is_empty()
+    {
         return Err(EditError::NoNode(name.to_owned()).into());
     }
     let snapshot = Snapshot::load().ok();

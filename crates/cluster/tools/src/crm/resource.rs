@@ -130,8 +130,10 @@ pub fn set_maintenance(id: &str, is_on: bool) -> CommandResult {
 }
 
 fn relocate(relocation: &Relocation, is_ban: bool, waits: bool) -> CommandResult {
-    let (id, snapshot) = (&relocation.target.id, Snapshot::load()?);
-    let (mut node, mut options) = (None, Vec::new());
+    let id = &relocation.target.id;
+    let snapshot = Snapshot::load()?;
+    let mut node = None;
+    let mut options = Vec::new();
     for word in &relocation.words {
         let is_node = snapshot.configuration().node(word).is_some();
         match word.as_str() {

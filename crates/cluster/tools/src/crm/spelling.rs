@@ -22,7 +22,8 @@ struct Usage {
 /// or its metadata may be incomplete.
 pub fn check(before: &Element, after: &Element, is_forced: bool) -> Result<Vec<String>, Misspellings> {
     let old = usages(before);
-    let (mut refusals, mut warnings) = (Vec::new(), Vec::new());
+    let mut refusals = Vec::new();
+    let mut warnings = Vec::new();
     for (id, usage) in usages(after) {
         if let Some(mistake) = old.get(id).and_then(|old| lost_parameter(&usage, old)) {
             let list = if is_forced { &mut warnings } else { &mut refusals };

@@ -28,7 +28,8 @@ impl Page<'_> {
 
 fn body(status: &str) -> String {
     const END_OF_LIST: &str = "</li>\n</ul>\n";
-    let (mut html, mut open) = (String::new(), 0_usize);
+    let mut html = String::new();
+    let mut open = 0_usize;
     for line in status.lines().filter(|line| !line.trim().is_empty()) {
         let text = line.trim_start();
         let indent = line.len() - text.len();

@@ -120,7 +120,8 @@ pub fn run(line: &CommandLine, action: &Action<'_>, output: &mut Output) -> Resu
     call.timeout = line.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(call.timeout);
     let (outcome, printed) = cluster_agents::run_with_output(&call);
 
-    let (code, meaning) = (outcome.exit_code, exit_code::describe(outcome.exit_code));
+    let code = outcome.exit_code;
+    let meaning = exit_code::describe(outcome.exit_code);
     let reason = Some(&outcome.reason).filter(|reason| code != 0 && !reason.is_empty());
     let subject: String = line.resource.as_ref().map(|id| format!(" for {id}")).unwrap_or_default();
     let result = match outcome.execution {

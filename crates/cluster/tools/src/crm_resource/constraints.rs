@@ -85,7 +85,8 @@ impl<'a> Walk<'a> {
                 Direction::Dependents => (&colocation.primary, &colocation.dependent, "needs"),
                 Direction::Primaries => (&colocation.dependent, &colocation.primary, "with"),
             };
-            let (id, name): (&str, &str) = (&colocation.id, &other.resource);
+            let id: &str = &colocation.id;
+            let name: &str = &other.resource;
             if own.resource != resource {
                 continue;
             } else if self.visited.contains(name) {

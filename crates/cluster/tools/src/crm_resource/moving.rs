@@ -145,7 +145,8 @@ pub fn relocate(context: &Context<'_>, output: &mut Output) -> Result<(), Failur
         context.inform(output, format!("Migration will take effect until: {end}"));
     }
     if let Some(node) = banned {
-        let (ban, activity) = (ban_id(id, node), if is_for_promotion { "being promoted" } else { "running" });
+        let ban = ban_id(id, node);
+        let activity = if is_for_promotion { "being promoted" } else { "running" };
         context.inform(output, format!("WARNING: Creating rsc_location constraint '{ban}' with a score of -INFINITY for resource {id} on {node}."));
         context.inform(output, format!("\tIt keeps {id} from {activity} on {node}, even as the last node, until it is cleared or expires."));
     }

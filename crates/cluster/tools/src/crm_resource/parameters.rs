@@ -105,7 +105,8 @@ pub fn set(context: &Context<'_>, name: &str, output: &mut Output) -> Result<(),
     let is_recursive = context.line.recursive && context.line.meta;
     let colocations: &[Colocation] =
         if is_recursive { &context.snapshot.configuration().colocations } else { &[] };
-    let (ids, selector) = (with_dependents(colocations, context.id()?), selector(context, name));
+    let ids = with_dependents(colocations, context.id()?);
+    let selector = selector(context, name);
     let notes = manager::transact(|cib| {
         let mut notes: Vec<String> = Vec::new();
         for id in &ids {
@@ -126,7 +127,8 @@ pub fn set(context: &Context<'_>, name: &str, output: &mut Output) -> Result<(),
 }
 
 pub fn delete(context: &Context<'_>, name: &str, output: &mut Output) -> Result<(), Failure> {
-    let (id, selector) = (context.id()?, selector(context, name));
+    let id = context.id()?;
+    let selector = selector(context, name);
     let notes = manager::transact(|cib| {
         let mut notes: Vec<String> = Vec::new();
         for target in targets(context, cib, (id, selector), "delete", &mut notes)? {

@@ -137,7 +137,8 @@ pub fn why(context: &Context<'_>, output: &mut Output) {
 /// Prints the settings that keep a resource from running, or else the obstacles that the daemon reports.
 fn check(context: &Context<'_>, id: &str, output: &mut Output) -> Element {
     let Some(top) = context.top(id) else { return Element::new("check").with("id", id) };
-    let (name, mut check) = (top.id(), Element::new("check").with("id", top.id()));
+    let name = top.id();
+    let mut check = Element::new("check").with("id", top.id());
     let primitive = context.snapshot.configuration().primitive(id);
     let options = primitive.map_or(top.options(), |primitive| &primitive.options);
     match options.target_role {
@@ -155,7 +156,9 @@ fn check(context: &Context<'_>, id: &str, output: &mut Output) -> Element {
         output.line(format!("Configuration prevents cluster from stopping or starting unmanaged '{name}'"));
         check.set("unmanaged", "true");
     }
-    if let Some(daemon) = context.snapshot.daemon().filter(|_| check.attributes.len() == 1) {
+    if let Some(daemon) = context.snapshot.daemon()
+        && check.attributes.len() == 1
+    {
         for primitive in context.snapshot.configuration().primitives_of(id) {
             daemon
                 .obstacles
@@ -187,13 +190,15 @@ pub fn operations(context: &Context<'_>, output: &mut Output) {
         for history in
             node.resources.iter().filter(|own| context.line.resource.as_ref().is_none_or(|id| *id == own.id))
         {
-            let (id, node) = (&history.id, &node.name);
+            let id = &history.id;
+            let node = &node.name;
             let state = context.snapshot.instances(id).first().copied();
             let heading = state.map_or(id.to_owned(), |state| view.primitive_line(state, NodeName::Hidden));
             for record in records(history, context.line.command.list_all_operations) {
                 let OperationRecord { call_id, exit_code, took_ms, .. } = record;
                 let key = format!("{id}_{}_{}", record.action, record.interval_ms);
-                let (time, status) = (record.changed_s.map(format_time), record.execution.describe());
+                let time = record.changed_s.map(format_time);
+                let status = record.execution.describe();
                 let timing: String = time
                     .as_ref()
                     .map(|time| format!(", last-rc-change='{time}', exec={took_ms}ms"))

@@ -46,7 +46,8 @@ pub fn utilization(transition: &Transition, view: &View<'_>) -> Vec<String> {
         let node = placement.node.as_ref().and_then(|name| view.node(name));
         let Some((node, primitive)) = node.zip(view.primitive(&placement.name)) else { continue };
         let used = amounts(&evaluate(&primitive.utilization, &node.attributes));
-        let (resource, name): (&str, &str) = (&placement.resource, &node.name);
+        let resource: &str = &placement.resource;
+        let name: &str = &node.name;
         lines.push(format!("pcmk__finalize_assignment: {resource} utilization on {name}:{}", listed(&used)));
         for (name, left) in free.get_mut(name).into_iter().flatten() {
             *left = left.saturating_sub(used.get(name).copied().unwrap_or_default());

@@ -67,7 +67,8 @@ mod tests {
             changed_us: 0,
             reason: String::new(),
         };
-        let (failed, succeeded) = (EventState::Failed, EventState::Succeeded);
+        let failed = EventState::Failed;
+        let succeeded = EventState::Succeeded;
         let results =
             [("a", EventState::Pending), ("a", failed), ("b", succeeded), ("a", failed), ("b", failed)];
         let history: Vec<Event> = (0..).zip(results).map(event).collect();

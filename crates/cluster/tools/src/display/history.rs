@@ -132,7 +132,8 @@ fn failure_sentence(FailedAction { resource, node, record }: &FailedAction) -> S
         text += &format!("{}-interval ", format_duration(record.interval_ms));
     }
     text += &format!("{} on {node} ", action_name(record));
-    let (result, status) = (exit_code::describe(record.exit_code), record.execution.describe());
+    let result = exit_code::describe(record.exit_code);
+    let status = record.execution.describe();
     text += &match (record.execution, record.exit_reason.as_str()) {
         (ExecutionStatus::Done, "") => format!("returned '{result}'"),
         (ExecutionStatus::Done, reason) => format!("returned '{result}' ({reason})"),
@@ -176,7 +177,8 @@ pub fn format_iso_time(at_s: i64) -> String {
 
 /// Such as `160ms`, `2s` or `1m1.234s`.
 fn format_duration(duration_ms: u64) -> String {
-    let (seconds, ms) = (duration_ms / 1000, duration_ms % 1000);
+    let seconds = duration_ms / 1000;
+    let ms = duration_ms % 1000;
     let parts = [(seconds / 86_400, "d"), (seconds / 3600 % 24, "h"), (seconds / 60 % 60, "m")];
     let whole: String = parts.iter().filter(|(n, _)| *n > 0).map(|(n, unit)| format!("{n}{unit}")).collect();
     match (seconds % 60, ms) {
@@ -197,7 +199,8 @@ mod tests {
     #[test]
     fn failures_are_formatted_as_by_pacemaker() {
         let text = |action: &str, interval_ms, took_ms, exit_code, execution, reason: &str| {
-            let (action, exit_reason) = (action.to_owned(), reason.to_owned());
+            let action = action.to_owned();
+            let exit_reason = reason.to_owned();
             let record = OperationRecord {
                 action,
                 interval_ms,

@@ -30,7 +30,8 @@ pub struct Ban<'a> {
 impl<'a> View<'a> {
     pub fn node_section(&self) -> Option<Item> {
         let mut items: Vec<Item> = Vec::new();
-        let (mut online, mut offline): (Vec<&str>, Vec<&str>) = (Vec::new(), Vec::new());
+        let mut online: Vec<&str> = Vec::new();
+        let mut offline: Vec<&str> = Vec::new();
         for node in self.nodes() {
             let is_plain =
                 !self.options.shows_detail && !self.options.groups_by_node && self.health(node) == "green";

@@ -136,7 +136,8 @@ impl View<'_> {
         is_unique: bool,
     ) -> Option<Item> {
         let mut items: Vec<Item> = Vec::new();
-        let (mut promoted, mut started): (Vec<&str>, Vec<&str>) = (Vec::new(), Vec::new());
+        let mut promoted: Vec<&str> = Vec::new();
+        let mut started: Vec<&str> = Vec::new();
         for instance in self.instances(clone) {
             let is_active = self.is_partly_active(instance);
             let is_listed = self.options.shows_detail

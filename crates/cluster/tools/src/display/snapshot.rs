@@ -145,7 +145,8 @@ fn observe_daemon(
     if !daemon.unclean.is_empty() && !configuration.options.is_fencing_enabled {
         // Resources count as active on a lost node only while fencing is enabled. A failed stop still only blocks.
         let Configuration { options, resources, .. } = configuration.to_mut();
-        (options.is_fencing_enabled, options.has_external_fencing) = (true, true);
+        options.is_fencing_enabled = true;
+        options.has_external_fencing = true;
         let primitives = resources.iter_mut().flat_map(|resource| resource.primitives_mut());
         for stop in
             primitives.flat_map(|primitive| &mut primitive.operations).filter(|own| own.name == "stop")

@@ -116,7 +116,8 @@ fn a_forming_cluster_shows_its_nodes() {
 
 #[test]
 fn the_tutorial_gets_the_format_of_2013() {
-    let (snapshot, options) = (snapshot(status(&cib(|_| {}), &[A, B, C])), Options::full());
+    let snapshot = snapshot(status(&cib(|_| {}), &[A, B, C]));
+    let options = Options::full();
     let text = pacemaker_1_1::status(&snapshot, &snapshot.view(&options));
     let expected = [
         "3 Nodes configured, 3 expected votes\n8 Resources configured.\n============\nOnline: [ a b c ]\n\n",

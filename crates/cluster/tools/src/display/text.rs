@@ -50,7 +50,8 @@ fn summary(snapshot: &Snapshot, view: &View<'_>) -> Option<Item> {
         lines.push(format!("Stack: {stack}"));
     }
     if view.options.has(Section::Dc) {
-        let (version, partition): (&str, &str) = (version.unwrap_or("unknown"), view.partition());
+        let version: &str = version.unwrap_or("unknown");
+        let partition: &str = view.partition();
         lines.push(match view.coordinator() {
             Some(node) => {
                 format!("Current DC: {} (version {version}) - {partition}", view.node_label(&node.name))

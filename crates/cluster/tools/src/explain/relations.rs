@@ -17,7 +17,8 @@ pub fn explain(cluster: &Cluster<'_>, subject: &[&Primitive]) -> String {
         Some(last) => format!("{line}; {id} {}", cluster.whereabouts(last)),
         None => line,
     };
-    let (mut needs, mut needed) = (Vec::new(), Vec::new());
+    let mut needs = Vec::new();
+    let mut needed = Vec::new();
     if let [primitive] = subject
         && let Some(top) = cluster.view.top(&primitive.id)
         && let Resource::Group(group) = top.as_clone().map_or(top, |clone| &clone.child)
@@ -88,7 +89,8 @@ fn order(Order { id, first, then, kind, .. }: &Order) -> String {
     let names: Vec<&str> = first.iter().map(|side| side.resource.as_str()).collect();
     let before = format!("{}{}", if names.len() > 1 { "one of " } else { "" }, list(&names));
     let done = first.first().map_or("", |side| verbs(side.action).1);
-    let (later, acts) = (&then.resource, verbs(then.action).0);
+    let later = &then.resource;
+    let acts = verbs(then.action).0;
     match kind {
         OrderKind::Mandatory => format!("{later} {acts} only after {before} {done} (order {id})"),
         OrderKind::Optional => format!("{later} {acts} after {before} {done}, if both are due (order {id})"),

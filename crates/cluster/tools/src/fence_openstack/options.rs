@@ -227,7 +227,8 @@ pub fn arguments(text: &str) -> Vec<OsString> {
 /// The agent's XML description of its options and actions (FenceAgentAPI).
 pub fn metadata() -> String {
     let text = |tag: &str, text: String| Element::new(tag).with("lang", "en").with_text(text);
-    let (mut parameters, mut actions) = (Element::new("parameters"), Element::new("actions"));
+    let mut parameters = Element::new("parameters");
+    let mut actions = Element::new("actions");
     for option in Options::command().get_arguments() {
         let long = option.get_long().unwrap_or_default();
         let mut keys: Vec<String> = names(option).map(|name| name.replace('-', "_")).collect();

@@ -21,7 +21,9 @@ fn cloud(responses: Vec<(u16, String)>) -> (String, JoinHandle<Vec<String>>) {
         let serve = |(status, body): (u16, String)| {
             let (mut caller, _) = listener.accept().unwrap();
             let mut from = BufReader::new(caller.try_clone().unwrap());
-            let (mut requests, mut len, mut line) = (String::new(), 0, String::new());
+            let mut requests = String::new();
+            let mut len = 0;
+            let mut line = String::new();
             while from.read_line(&mut line).unwrap() > 2 {
                 match line.split_once(": ") {
                     None => requests = line.rsplit_once(' ').unwrap().0.to_owned(),
@@ -71,8 +73,8 @@ fn off_waits_for_the_shutoff_status() {
     assert!(
         requests[0].starts_with("POST /v3/auth/tokens ") && requests[0].contains(r#""password":"a\"b\\c""#)
     );
-    let (action, look) =
-        (format!("POST /two/servers/{ID}/action {{\"os-stop\":null}}"), format!("GET /two/servers/{ID}"));
+    let action = format!("POST /two/servers/{ID}/action {{\"os-stop\":null}}");
+    let look = format!("GET /two/servers/{ID}");
     assert_eq!(requests[1..], ["GET /two/servers/detail?name=drbd1", &action, &look, &look]);
 }
 

@@ -50,7 +50,8 @@ fn for_node(node: &str, old: &Element, new: &Element) -> Result<Vec<Request>, Re
     if let Some(other) = new.children.iter().find(|child| !is_known(child)) {
         return Err(unsupported(format!("adding <{}>", other.name)));
     }
-    let (had, has) = (histories(old), histories(new));
+    let had = histories(old);
+    let has = histories(new);
     if let Some(edited) = has.iter().find(|history| !had.contains(history)) {
         return Err(unsupported(format!(
             "changing the history of {} other than by deleting all of it",
@@ -59,7 +60,8 @@ fn for_node(node: &str, old: &Element, new: &Element) -> Result<Vec<Request>, Re
     }
     let deleted = had.iter().filter(|history| !has.contains(history));
     let mut requests: Vec<Request> = deleted.map(|history| clean_up(node, history.id())).collect();
-    let (was, is) = (attributes(old)?, attributes(new)?);
+    let was = attributes(old)?;
+    let is = attributes(new)?;
     for name in BTreeSet::from_iter(was.keys().chain(is.keys())) {
         if was.get(name) != is.get(name) {
             let update = AttributeUpdate {
@@ -99,7 +101,8 @@ fn clean_up(node: &str, resource: &str) -> Request {
 /// # Errors
 /// If only the cluster may give the attribute this value.
 pub fn attribute_request(node: &str, update: AttributeUpdate) -> Result<Request, RequestError> {
-    let (name, value): (&str, Option<&str>) = (&update.name, update.value.as_deref());
+    let name: &str = &update.name;
+    let value: Option<&str> = update.value.as_deref();
     let failure: Option<&str> = name.strip_prefix("fail-count-").or(name.strip_prefix("last-failure-"));
     match (failure, name) {
         (Some(key), _) if value.is_none_or(|value| value == "0") => {

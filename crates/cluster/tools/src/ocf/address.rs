@@ -33,7 +33,8 @@ struct InterfaceAddress {
 fn list_addresses() -> Result<Vec<InterfaceAddress>, AgentError> {
     let read = |line: &str| {
         let mut words = line.split_whitespace().skip(1);
-        let (interface, _family) = (words.next()?.to_owned(), words.next()?);
+        let interface = words.next()?.to_owned();
+        let _family = words.next()?;
         let (address, prefix) = words.next()?.split_once('/')?;
         Some(InterfaceAddress { interface, address: address.parse().ok()?, prefix: prefix.parse().ok()? })
     };
@@ -70,7 +71,8 @@ fn network(address: IpAddr, prefix: u8) -> (bool, u128) {
 }
 
 fn start() -> Result<(), AgentError> {
-    let (address, nic) = (configured_address()?, parameter("nic"));
+    let address = configured_address()?;
+    let nic = parameter("nic");
     let is_on = |other: &&InterfaceAddress| {
         nic.as_ref().map_or_else(
             || {

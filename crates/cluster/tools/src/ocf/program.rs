@@ -51,7 +51,8 @@ fn start_ticks(pid: i32) -> Option<u64> {
 fn process() -> Option<Pid> {
     let contents = fs::read_to_string(pid_file()).ok()?;
     let (pid, since) = contents.trim().split_once('\n')?;
-    let (pid, since): (i32, u64) = (pid.parse().ok()?, since.parse().ok()?);
+    let pid: i32 = pid.parse().ok()?;
+    let since: u64 = since.parse().ok()?;
     (start_ticks(pid) == Some(since)).then(|| Pid::from_raw(pid))?
 }
 
@@ -100,7 +101,8 @@ fn start() -> Result<(), AgentError> {
 
 fn stop() -> Result<(), AgentError> {
     let seconds = parameter("stop_timeout").and_then(|text| text.parse().ok()).unwrap_or(STOP_TIMEOUT_S);
-    let (timeout, began) = (Duration::from_secs(seconds), Instant::now());
+    let timeout = Duration::from_secs(seconds);
+    let began = Instant::now();
     let mut signal = Signal::TERM;
     while let Some(process) = process() {
         let _ = kill_process_group(process, signal);

@@ -80,7 +80,8 @@ fn every_option_of_the_originals_is_defined_or_refused() {
         for option in options.split(' ') {
             let (letter, rest) =
                 option.split_once(':').map_or((None, option), |(letter, rest)| (letter.chars().next(), rest));
-            let (name, takes_value) = (rest.trim_end_matches('='), rest.ends_with('='));
+            let name = rest.trim_end_matches('=');
+            let takes_value = rest.ends_with('=');
             let is_refused = refused_by(command.get_name()).any(|refused| refused == (name, letter));
             let is_defined = command.get_arguments().any(|argument| {
                 let values = argument.get_num_args().unwrap_or_default();

@@ -64,7 +64,8 @@ impl Parser<'_> {
                 .read(self.files, &path)
                 .map_err(|fault| Diagnostic::error(fault.to_string(), name.span, ""))?;
             let outer = (self.lexer, self.previous);
-            (self.lexer, self.previous) = (Lexer::new(file), Span { file, start: 0, end: 0 });
+            self.lexer = Lexer::new(file);
+            self.previous = Span { file, start: 0, end: 0 };
             let sections = self.template_sections();
             (self.lexer, self.previous) = outer;
             self.templates.insert(identity.clone(), sections?);
@@ -115,13 +116,15 @@ impl Parser<'_> {
                 self.findings.push(Diagnostic::error(fault.to_string(), pattern.span, ""));
             }
             Ok(file) => {
-                let (lexer, previous) = (self.lexer, self.previous);
+                let lexer = self.lexer;
+                let previous = self.previous;
                 self.lexer = Lexer::new(file);
                 self.previous = Span { file, start: 0, end: 0 };
                 self.include_stack.push(identity);
                 self.file();
                 self.include_stack.pop();
-                (self.lexer, self.previous) = (lexer, previous);
+                self.lexer = lexer;
+                self.previous = previous;
             }
         }
     }

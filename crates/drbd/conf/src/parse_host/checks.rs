@@ -122,7 +122,8 @@ impl Parser<'_> {
                 if let Some((minor, span)) = volume.minor {
                     note("device-minor", &minor.to_string(), span);
                 }
-                if let Some(disk) = volume.disk.as_ref().filter(|_| !volume.is_diskless())
+                if let Some(disk) = volume.disk.as_ref()
+                    && !volume.is_diskless()
                     && disk.text != PLACEHOLDER_DISK
                 {
                     note("disk", &disk.text, disk.span);

@@ -75,8 +75,8 @@ fn write_host(out: &mut Indented, host: &Host, node_id: u32) {
         out.line(format_args!("node-id {node_id};"));
         write_options(out, "options", &host.options);
         host.volumes.iter().for_each(|volume| write_volume(out, volume, host.is_stacked()));
-        if let Some(address) =
-            host.stated_address.as_ref().filter(|_| host.selector != HostSelector::Floating)
+        if let Some(address) = host.stated_address.as_ref()
+            && host.selector != HostSelector::Floating
         {
             write_address(out, address);
         }
@@ -90,7 +90,10 @@ fn write_volume(out: &mut Indented, volume: &Volume, is_stacked: bool) {
         if stated.device {
             write_device(out, volume);
         }
-        if let Some(disk) = volume.disk.as_ref().filter(|_| stated.disk && !is_stacked) {
+        if let Some(disk) = volume.disk.as_ref()
+            && stated.disk
+            && !is_stacked
+        {
             write_aligned(out, "disk", &escaped(&disk.text));
         }
         if stated.meta_disk && !is_stacked {

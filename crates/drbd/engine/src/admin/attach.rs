@@ -35,7 +35,8 @@ fn al_slots(requested: u32, al: AlSize) -> u16 {
 
 /// Returns the device size for a disk that is being attached, or the reason to refuse it (`drbd_adm_attach`).
 fn attach_size(found: &FoundDisk, options: &DiskOptions, device: &Device) -> Result<u64, Refusal> {
-    let (own, known) = (found.layout.usable_sectors, found.superblock.la_size_sectors);
+    let own = found.layout.usable_sectors;
+    let known = found.superblock.la_size_sectors;
     if own < options.size_sectors || own < device.size_sectors() {
         return Err(refused(code::DISK_TOO_SMALL));
     }
@@ -56,7 +57,8 @@ fn attach_size(found: &FoundDisk, options: &DiskOptions, device: &Device) -> Res
 
 /// Whether the metadata of `found`, or what this node has seen while it had no disk, shows that there is newer data.
 fn is_outdated(found: &FoundDisk, device: &Device) -> bool {
-    let (flags, current) = (found.superblock.flags, found.superblock.uuids[0]);
+    let flags = found.superblock.flags;
+    let current = found.superblock.uuids[0];
     // A Primary's applications need nothing that they have not seen.
     let suffices = device.state().role == Role::Primary && device.exposed.is_covered_by(current);
     let is_behind = device.uuid_exchange.is_superseded(current);

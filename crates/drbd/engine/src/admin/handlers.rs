@@ -65,7 +65,8 @@ impl HandlerRunner<'_> {
     pub(crate) fn record_exit(&mut self, run: HandlerRun, status: u8) -> Option<(Handler, Continuation)> {
         let Running { handler, subject, after } = self.handlers.finish(run)?;
         let level = if status == 0 { Level::Info } else { Level::Warning };
-        let (name, raw) = (handler.name(), u32::from(status) << 8);
+        let name = handler.name();
+        let raw = u32::from(status) << 8;
         self.ctx.log(
             level,
             format_args!("helper command: {HELPER} {name} {subject} exit code {status} ({raw:#x})"),

@@ -174,8 +174,8 @@ impl Resource {
     /// Returns the volume's state after a promotion, and whether that forces its data to UpToDate. A forced
     /// promotion may also declare the peer Outdated.
     fn as_primary(&self, os: State, force: bool, fenced: FenceResult) -> Result<(State, bool), i32> {
-        let (primaries, is_exchanging_state) =
-            (self.devices.primaries(&self.connection), self.devices.is_exchanging_state(&self.connection));
+        let primaries = self.devices.primaries(&self.connection);
+        let is_exchanging_state = self.devices.is_exchanging_state(&self.connection);
         let check = |wanted: State| os.check(State::sanitized(wanted), primaries, is_exchanging_state);
         let mut wanted = State { role: Role::Primary, ..os };
         if fenced == FenceResult::Outdated && os.disk == D::Consistent {

@@ -57,7 +57,8 @@ impl Resource {
     }
 
     fn request_disconnect(&mut self, ticket: CommandId, outdates: Outdates) {
-        let (mut mask, mut val) = (31 << 4, u32::from(C::Disconnecting.0) << 4);
+        let mut mask = 31 << 4;
+        let mut val = u32::from(C::Disconnecting.0) << 4;
         let shift = match outdates {
             Outdates::Neither => None,
             Outdates::Peer => Some(PEER_DISK_SHIFT),
@@ -74,7 +75,8 @@ impl Resource {
     /// Handles the peer's request to disconnect.
     pub(crate) fn disconnect_request_received(&mut self, mask: StateWord, val: StateWord) {
         let leaving = val.conn() == C::Disconnecting;
-        let (mask, val) = (mirrored(mask), mirrored(val));
+        let mask = mirrored(mask);
+        let val = mirrored(val);
         let outdated = |mask_state: D, value: D, present: D| {
             let is_meant = mask_state != D::Diskless && value == D::Outdated && present > D::Outdated;
             if is_meant { D::Outdated } else { present }

@@ -52,7 +52,9 @@ impl Resource {
         let has_payload =
             packet.is_protected() || matches!(packet, Packet::OvReply(_) | Packet::CsumRsRequest(_));
         let taken = on_data && self.connection.is_open() && has_payload;
-        if let Some(PacketData { payload, .. }) = payload.filter(|_| !taken) {
+        if let Some(PacketData { payload, .. }) = payload
+            && !taken
+        {
             // No handler takes this payload, so it would leak.
             self.ctx.out.push(Action::Release { payload });
         }
@@ -128,7 +130,9 @@ impl Resource {
         {
             // The peer has disconnected and marks unacknowledged writes out of sync. This node would not mark
             // them, so it must not apply them.
-            if let Some(PacketData { payload, .. }) = payload.filter(|_| matches!(packet, Packet::Data(_))) {
+            if let Some(PacketData { payload, .. }) = payload
+                && matches!(packet, Packet::Data(_))
+            {
                 self.ctx.out.push(Action::Release { payload });
             }
             return;

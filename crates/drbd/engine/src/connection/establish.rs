@@ -36,7 +36,8 @@ impl Resource {
     /// so that two nodes do not repeat a failed handshake in step.
     pub(crate) fn start_connecting(&mut self, at_once: bool) {
         let Some(configuration) = self.connection.configuration() else { return };
-        let (local, peer) = (configuration.local, configuration.peer);
+        let local = configuration.local;
+        let peer = configuration.peer;
         let sockets = socket_options(&configuration.options);
         self.ctx.out.push(Action::Listen { local, peer, sockets });
         self.set_connection_state(C::Unconnected);
@@ -49,7 +50,8 @@ impl Resource {
 
     pub(super) fn dial(&mut self) {
         let Some(configuration) = self.connection.configuration() else { return };
-        let (local, peer) = (configuration.local, configuration.peer);
+        let local = configuration.local;
+        let peer = configuration.peer;
         let sockets = socket_options(&configuration.options);
         let needs_socket =
             self.connection.state() == C::WFConnection && !self.connection.handshake.is_checking_sockets();

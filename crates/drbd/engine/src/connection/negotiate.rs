@@ -115,7 +115,8 @@ impl Negotiator<'_> {
         let offer = self.connection.codec.offer();
         let own_max = offer.protocol_max;
         let Some(agreed) = Agreed::from_features(&offer, &theirs) else {
-            let (low, high) = (theirs.protocol_min, theirs.protocol_max);
+            let low = theirs.protocol_min;
+            let high = theirs.protocol_max;
             let text = format!(
                 "incompatible DRBD dialects: I support {PROTOCOL_MIN}-{own_max}, peer supports {low}-{high}"
             );

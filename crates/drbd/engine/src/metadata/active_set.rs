@@ -348,7 +348,8 @@ mod tests {
 
     /// Writes to each extent in turn, and returns the extents of each transaction.
     fn transactions(extents: impl Iterator<Item = u32>) -> Vec<Vec<u32>> {
-        let (mut hot, mut all) = (ActiveSet::new(200), Vec::new());
+        let mut hot = ActiveSet::new(200);
+        let mut all = Vec::new();
         for extent in extents {
             if hot.acquire(extent..extent + 1, ()).is_none() {
                 all.push(hot.plan(1000, Instant(0)).unwrap().updates.iter().map(|update| update.1).collect());

@@ -65,7 +65,8 @@ impl Extents {
     }
 
     fn in_units(unit: Unit, range: SectorRange) -> Self {
-        let (first, end) = (range.start / unit.sectors(), range.end().div_ceil(unit.sectors()));
+        let first = range.start / unit.sectors();
+        let end = range.end().div_ceil(unit.sectors());
         Self { unit, first: first as u32, end: end as u32 }
     }
 

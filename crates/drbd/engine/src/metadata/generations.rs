@@ -56,7 +56,8 @@ impl Generations {
     ///
     /// A sync UUID has the lowest bit of its predecessor, until [`Self::rotate_during_resync`] flips that.
     pub fn counts_from_resync(&self) -> bool {
-        let (bitmap, history) = (self.0[BITMAP], self.0[HISTORY[0]]);
+        let bitmap = self.0[BITMAP];
+        let history = self.0[HISTORY[0]];
         bitmap & !1 != 0
             && (history & !1 == JUST_CREATED || history.wrapping_add(NEW_BITMAP_OFFSET) == bitmap)
     }
@@ -208,7 +209,8 @@ impl UuidCompareInput {
 /// matching rule. Corrects either set if a resync's start or end was not recorded on both nodes.
 pub fn compare(own: &mut Generations, peer: &mut Uuids, input: UuidCompareInput) -> (Verdict, u32) {
     let id = |v: u64| v & !1;
-    let (self_current, peer_current) = (id(own.0[CURRENT]), id(peer.current));
+    let self_current = id(own.0[CURRENT]);
+    let peer_current = id(peer.current);
     if self_current == JUST_CREATED && peer_current == JUST_CREATED {
         return (Verdict::InSync, 10);
     }
@@ -356,7 +358,8 @@ mod tests {
 
     /// Returns the verdicts that the two nodes reach.
     fn verdicts(a: Generations, b: Generations) -> (Verdict, Verdict) {
-        let (mut own_a, mut own_b) = (a, b);
+        let mut own_a = a;
+        let mut own_b = b;
         (compare(&mut own_a, &mut as_packet(b), INPUT).0, compare(&mut own_b, &mut as_packet(a), INPUT).0)
     }
 
@@ -376,7 +379,9 @@ mod tests {
     /// Returns the UUIDs of a source and a target before a resync, for three cases: a source without a bitmap
     /// UUID, one that wrote while disconnected, and one with a new peer.
     fn initial_states() -> [(Generations, Generations); 3] {
-        let (own, common, old) = (0x1111_0000_0000_0000, 0x2222_0000_0000_0000, 0x3333_0000_0000_0000);
+        let own = 0x1111_0000_0000_0000;
+        let common = 0x2222_0000_0000_0000;
+        let old = 0x3333_0000_0000_0000;
         [
             (Generations([common, 0, old, 0]), Generations([common, 0, old, 0])),
             (Generations([own, common, old, 0]), Generations([common, 0, old, 0])),
@@ -409,7 +414,8 @@ mod tests {
 
     #[test]
     fn a_target_that_never_started_stays_in_the_history() {
-        let (common, old) = (0x2222_0000_0000_1110, 0x3333_0000_0000_2220);
+        let common = 0x2222_0000_0000_1110;
+        let old = 0x3333_0000_0000_2220;
         let target = Generations([common, 0, old, JUST_CREATED]);
         let mut source = Generations([0x1111_0000_0000_4440, 0x5555_0000_0000_3330, common, old]);
         for round in 1..5_u64 {
@@ -421,7 +427,8 @@ mod tests {
 
     #[test]
     fn a_target_that_missed_the_sync_uuid_needs_no_full_resync() {
-        let (common, old) = (0x2222_0000_0000_1110, 0x3333_0000_0000_2220);
+        let common = 0x2222_0000_0000_1110;
+        let old = 0x3333_0000_0000_2220;
         let target = Generations([common, 0, old, JUST_CREATED]);
         // A source that has crashed does not know the target's UUID.
         for (role_bit, known) in [(0, common), (1, common), (0, 0), (1, 0)] {
@@ -450,7 +457,8 @@ mod tests {
 
     #[test]
     fn a_split_brain_is_still_detected_after_aborted_resyncs() {
-        let (common, old) = (0x2222_0000_0000_1110, 0x3333_0000_0000_2220);
+        let common = 0x2222_0000_0000_1110;
+        let old = 0x3333_0000_0000_2220;
         let mut winner = Generations([0x1111_0000_0000_4440, common, old, JUST_CREATED]);
         let loser = Generations([0x4444_0000_0000_5550, common, old, JUST_CREATED]);
         assert_eq!(verdicts(winner, loser), (Verdict::SplitBrain, Verdict::SplitBrain));

@@ -65,7 +65,8 @@ impl Device {
             return Ok(Vec::new());
         }
         let Some(disk) = &self.disk else { return Err(refused(code::NO_DISK)) };
-        let (own, peer) = (disk.capacity_sectors(), self.peer_disk.sectors());
+        let own = disk.capacity_sectors();
+        let peer = self.peer_disk.sectors();
         let why = if disk.options.size_sectors == size {
             "that is the configured `size`"
         } else if self.state().conn < C::Connected {
@@ -198,7 +199,8 @@ impl Resource {
     ) -> Result<Option<ResizePlan>, i32> {
         let Self { devices, ctx, .. } = self;
         let device = &mut devices[volume];
-        let (state, known) = (device.state(), device.size_sectors());
+        let state = device.state();
+        let known = device.size_sectors();
         let Some(disk) = &device.disk else { return Ok(None) };
         let layout = match al {
             Some(al) => Layout::of(disk.placement, disk.sizes, al).map_err(|_| code::MD_LAYOUT_NO_FIT)?,
@@ -224,7 +226,8 @@ impl Resource {
             return Err(code::IMPLICIT_SHRINK);
         }
         if requested > size {
-            let (requested, size) = (requested / 2, size / 2);
+            let requested = requested / 2;
+            let size = size / 2;
             ctx.log(Level::Error, format_args!("Requested disk size is too big ({requested} > {size})"));
         }
         if size < known && requested > size {

@@ -42,7 +42,8 @@ fn warn_if_far_apart(ctx: &mut Context, what: &str, theirs: u64, ours: u64) {
 impl Device {
     /// A Primary's block device is in use and keeps its logical block size, as the kernel's does.
     pub(crate) fn warn_if_blocks_grew(&self, ctx: &mut Context, former_bytes: u32) {
-        let (minor, bytes) = (self.minor(), self.block_bytes());
+        let minor = self.minor();
+        let bytes = self.block_bytes();
         if self.state().role == Role::Primary && bytes > former_bytes {
             ctx.log(
                 Level::Warning,
@@ -87,9 +88,11 @@ impl Resource {
     fn sizes_received_with_disk(&mut self, volume: u16, sizes: Sizes) {
         let Self { devices, ctx, connection, .. } = self;
         let device = &mut devices[volume];
-        let (state, known) = (device.state(), device.size_sectors());
+        let state = device.state();
+        let known = device.size_sectors();
         let Some(disk) = &mut device.disk else { return };
-        let (own, configured) = (disk.capacity_sectors(), disk.options.size_sectors);
+        let own = disk.capacity_sectors();
+        let configured = disk.options.size_sectors;
         warn_if_far_apart(ctx, "lower level device sizes", sizes.d_size, own);
         warn_if_far_apart(ctx, "user requested size", sizes.u_size, configured);
         let is_handshaking = state.conn == C::WFReportParams;
@@ -131,7 +134,8 @@ impl Resource {
     /// the smaller one.
     fn sizes_received_diskless(&mut self, volume: u16, sizes: Sizes) {
         let device = &mut self.devices[volume];
-        let (role, known) = (device.state().role, device.size_sectors());
+        let role = device.state().role;
+        let known = device.size_sectors();
         let new = [sizes.c_size, sizes.u_size, sizes.d_size].into_iter().find(|&s| s != 0).unwrap_or(0);
         if new != 0 && new != known {
             if known != 0 && sizes.d_size == 0 {
@@ -225,7 +229,8 @@ impl Resource {
 
     pub(super) fn report_size(&mut self, volume: u16) {
         let device = &self.devices[volume];
-        let (minor, sectors) = (device.minor(), device.size_sectors());
+        let minor = device.minor();
+        let sectors = device.size_sectors();
         self.ctx.info(format_args!("drbd{minor}: size = {} KB", sectors / 2));
         self.ctx.out.push(Action::Resized { volume, sectors });
     }

@@ -87,7 +87,8 @@ impl Resource {
             return self.disk_failed(volume);
         }
         device.set_out_of_sync(range);
-        let (minor, state) = (device.minor(), device.state());
+        let minor = device.minor();
+        let state = device.state();
         self.ctx.log(Level::Error, format_args!("drbd{minor}: Local IO failed."));
         if state.disk > D::Inconsistent {
             self.apply_state_change(volume, State { disk: D::Inconsistent, ..state });

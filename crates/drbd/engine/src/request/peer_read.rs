@@ -43,7 +43,9 @@ impl Device {
         read: &PeerRead,
         answer: Option<ReadReply>,
     ) {
-        let (volume, sector, blksize) = (self.volume(), read.range.start, read.range.bytes() as u32);
+        let volume = self.volume();
+        let sector = read.range.start;
+        let blksize = read.range.bytes() as u32;
         let is_application = read.kind == ReadKind::Application;
         let is_synced = read.kind.is_resync();
         if is_synced && self.state().conn == C::Ahead {
@@ -111,7 +113,8 @@ impl Resource {
         };
         let device = &mut self.devices[volume];
         let tag = self.ctx.tag();
-        let (block_id, incarnation) = (request.block_id, self.connection.incarnation());
+        let block_id = request.block_id;
+        let incarnation = self.connection.incarnation();
         device.peer_reads.insert(tag, PeerRead { range, block_id, kind, incarnation });
         if kind == ReadKind::Application {
             device.load.record(range);

@@ -154,7 +154,8 @@ impl Resource {
     pub(super) fn fragment_written(&mut self, volume: u16, tag: Tag, outcome: Result<(), IoFault>) {
         let device = &mut self.devices[volume];
         let Some(fragment) = device.requests.fragment_mut(tag) else { return };
-        let (range, extents) = (fragment.range(), fragment.extents_at_disk());
+        let range = fragment.range();
+        let extents = fragment.extents_at_disk();
         fragment.local_done(outcome);
         device.release_extents(extents, self.ctx.now);
         match outcome {

@@ -106,7 +106,8 @@ impl WritePackets {
         for piece in pieces(fragment.range(), self.sectors_max) {
             let extents = fragment.extents_for_packet(piece);
             fragment.packet_sent(connection.transfer_log.push(SentWrite { volume, range: piece, extents }));
-            let (offset, len) = ((piece.start - fragment.range().start) as u32 * 512, piece.bytes() as u32);
+            let offset = (piece.start - fragment.range().start) as u32 * 512;
+            let len = piece.bytes() as u32;
             let data = match zeroes {
                 Some(payload) => Some(Slice { payload, offset: 0, len }),
                 None => bytes.map(|whole| Slice { offset: whole.offset + offset, len, ..whole }),

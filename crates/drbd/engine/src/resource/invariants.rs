@@ -29,7 +29,8 @@ fn check_gate(device: &Device) {
 
 /// A write waits for the disk exactly while an operation of its own is pending there.
 fn check_disk_ops(device: &Device) {
-    let (mut own, mut peers) = (0, 0);
+    let mut own = 0;
+    let mut peers = 0;
     for kind in device.disk_ops.kinds() {
         own += usize::from(matches!(kind, DiskOpKind::Fragment));
         peers += usize::from(matches!(kind, DiskOpKind::PeerWrite { .. }));
@@ -75,7 +76,8 @@ impl Resource {
     /// Every reference to an activity log extent belongs to one write, which keeps it until the peer has confirmed it.
     fn check_extents(&self, device: &Device, in_flight: usize) {
         let log = device.disk.as_ref().map(|disk| &disk.activity_log);
-        let (sent, frozen) = (&self.connection.transfer_log, self.suspension.frozen());
+        let sent = &self.connection.transfer_log;
+        let frozen = self.suspension.frozen();
         if !self.step.affords(in_flight + sent.entries() + frozen.len() + log.map_or(0, |log| log.entries()))
         {
             return;

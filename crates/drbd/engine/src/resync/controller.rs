@@ -210,7 +210,8 @@ mod tests {
     fn the_default_ramp_up_matches_upstream() {
         let options = DiskOptions::default();
         let mut controller = ResyncController::new(Instant(0));
-        let (mut received, mut steps) = (0, 0_u32);
+        let mut received = 0;
+        let mut steps = 0_u32;
         while received < 512 << 11 {
             let now = Instant(0) + STEP * steps;
             controller.step(now, &options, 2048, false);
@@ -229,7 +230,8 @@ mod tests {
     fn a_slow_link_stays_near_the_fill_target() {
         let options = DiskOptions { c_fill_target_sectors: 800, resync_rate_kib_per_s: 250, ..options() };
         let mut controller = ResyncController::new(Instant(0));
-        let (mut in_flight, mut late) = (0, 0);
+        let mut in_flight = 0;
+        let mut late = 0;
         for step in 0..600_u32 {
             let now = Instant(0) + STEP * step;
             controller.step(now, &options, 1 << 20, false);

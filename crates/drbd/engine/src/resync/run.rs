@@ -148,7 +148,8 @@ impl Resyncer<'_> {
         else {
             return;
         };
-        let (range, payload) = (request.range, request.payload);
+        let range = request.range;
+        let payload = request.payload;
         let may_unmap = self.device.discards_zero();
         self.device.disk_ops.start(tag, DiskOpKind::ResyncWrite { sector });
         self.device.counters.disk_written_kib += range.bytes() / 1024;

@@ -45,7 +45,8 @@ impl Savings {
             && Digest::by_name(&options.csums_alg).is_some()
             && (!options.csums_after_crash_only || disk.crashed_primary());
         let is_thin = !checksums && agreed.has(Features::THIN_RESYNC);
-        let (requested, own) = (disk.options.rs_discard_granularity_bytes, disk.discard_granularity_bytes());
+        let requested = disk.options.rs_discard_granularity_bytes;
+        let own = disk.discard_granularity_bytes();
         Self { checksums, equal: 0, thin_blocks: if is_thin { thin_blocks(requested, own) } else { 0 } }
     }
 
@@ -74,7 +75,9 @@ impl Savings {
         }
         let equal = self.equal;
         let percent = if total < 100_000 { equal * 100 / total } else { equal / (total / 100) };
-        let (eliminated, sent, all) = (equal * 4, total.saturating_sub(equal) * 4, total * 4);
+        let eliminated = equal * 4;
+        let sent = total.saturating_sub(equal) * 4;
+        let all = total * 4;
         Some(format!(
             "{percent} % had equal checksums, eliminated: {eliminated}K; transferred {sent}K total {all}K"
         ))

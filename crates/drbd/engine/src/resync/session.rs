@@ -472,7 +472,9 @@ impl Resync {
         if !step.affords(self.in_flight.len()) {
             return;
         }
-        let (mut free_from, mut total, mut unanswered) = (0, 0, 0);
+        let mut free_from = 0;
+        let mut total = 0;
+        let mut unanswered = 0;
         for request in self.in_flight.values() {
             assert!(free_from <= request.range.start, "two resync requests overlap");
             assert!(

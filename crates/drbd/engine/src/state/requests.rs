@@ -25,7 +25,8 @@ impl Resource {
         let is_exchanging_state = self.connection.is_exchanging_state();
         let device = &self.devices[volume];
         let os = device.state();
-        let (mask, val) = (mirrored(mask), mirrored(val));
+        let mask = mirrored(mask);
+        let val = mirrored(val);
         let mut ns = os;
         if mask.peer != Role::Unknown {
             ns.peer = val.peer;

@@ -109,7 +109,8 @@ fn unless_primary_is_victim(verdict: Verdict, is_primary: bool) -> Verdict {
 
 fn without_primaries(which: u32, sides: SplitBrainInput) -> Verdict {
     let arbitrary = if sides.resolves_conflicts { Verdict::Target } else { Verdict::Source };
-    let (ours, theirs) = (sides.changes, sides.peer_changes);
+    let ours = sides.changes;
+    let theirs = sides.peer_changes;
     let by_age = match (sides.bitmap & 1, sides.peer_bitmap & 1) {
         (0, 1) => Some(Verdict::Target),
         (1, 0) => Some(Verdict::Source),
@@ -194,7 +195,8 @@ mod tests {
                 let theirs =
                     NetOptions { after_sb_0pri: convert_peer_policy(after_sb_0pri), ..options.clone() };
                 for sides in all_sides() {
-                    let (ours, peers) = (recover(&options, sides), recover(&theirs, mirrored(sides)));
+                    let ours = recover(&options, sides);
+                    let peers = recover(&theirs, mirrored(sides));
                     // If only one node finds no resolution, it drops the connection and no data changes.
                     let agree = peers == opposite(ours)
                         || ours == Verdict::SplitBrain

@@ -294,7 +294,9 @@ impl Resource {
             device.exposed.take_postponed_uuid();
             // While connected, every write in flight reaches both disks.
             let is_cut_off = device.state().conn < C::Connected;
-            if let Some(disk) = device.disk.as_mut().filter(|_| is_cut_off) {
+            if let Some(disk) = device.disk.as_mut()
+                && is_cut_off
+            {
                 disk.mark_crashed_primary();
                 disk.mark_dirty();
             }

@@ -228,10 +228,8 @@ impl SyncHandshake<'_> {
         }
         let is_full = matches!(verdict, Verdict::SourceFull | Verdict::TargetFull);
         if connection.handshake.is_peer_tentative() || connection.connect_params().tentative {
-            let (side, extent) = (
-                if source { C::SyncSource } else { C::SyncTarget },
-                if is_full { "full" } else { "bit-map based" },
-            );
+            let side = if source { C::SyncSource } else { C::SyncTarget };
+            let extent = if is_full { "full" } else { "bit-map based" };
             if source || target {
                 ctx.info(format_args!("dry-run connect: Would become {side}, doing a {extent} resync."));
             } else {

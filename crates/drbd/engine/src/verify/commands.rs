@@ -80,7 +80,8 @@ impl Resource {
             return self.ctx.reply(ticket, Err(refused(error_code)));
         }
         let device = &self.devices[volume];
-        let (minor, skipped) = (device.minor(), device.verify.range.skipped_sectors());
+        let minor = device.minor();
+        let skipped = device.verify.range.skipped_sectors();
         let warning = (skipped != 0).then(|| {
             format!(
                 "drbd{minor}: continuing an unfinished verify; the {skipped} sectors before are not compared again. \

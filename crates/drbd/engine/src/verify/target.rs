@@ -14,7 +14,9 @@ impl Verifier<'_> {
     pub(crate) fn request_received(&mut self, request: BlockRequest) {
         let anywhere = self.connection.agreed().protocol >= PROTOCOL_VERIFY_START;
         let now = self.ctx.now;
-        let (minor, blocks, start) = (self.device.minor(), self.device.blocks(), request.sector);
+        let minor = self.device.minor();
+        let blocks = self.device.blocks();
+        let start = request.sector;
         if anywhere
             && self.device.state().conn == C::VerifyT
             && self

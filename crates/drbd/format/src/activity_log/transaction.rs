@@ -131,7 +131,8 @@ impl Transaction {
         if updates > UPDATES_MAX {
             return Err(wrong("n_updates", updates, format!("at most {UPDATES_MAX}")));
         }
-        let (size, start) = (block.context_size.get(), block.context_start_slot_nr.get());
+        let size = block.context_size.get();
+        let start = block.context_start_slot_nr.get();
         let context = usize::from(size.saturating_sub(start)).min(CONTEXT_MAX);
         let slots = block.update_slot_nr.iter().map(|slot| slot.get());
         let extents = block.update_extent_nr.iter().map(|extent| extent.get());

@@ -137,7 +137,8 @@ impl Bitmap {
         }
         let starts_set = self.is_set(from_bit);
         let mut writer = Writer { code: Vec::new(), bits: 0, max_bytes: max_code_bytes };
-        let (mut bit, mut in_set) = (from_bit, starts_set);
+        let mut bit = from_bit;
+        let mut in_set = starts_set;
         while bit < self.bits() {
             let end = if in_set { self.next_clear(bit) } else { self.next_set(bit) }.unwrap_or(self.bits());
             let (code, bits) = encode_run(end - bit)?;
@@ -169,7 +170,8 @@ impl Bitmap {
         let pad_bits = usize::from(encoding >> 4 & 7);
         let end = (code.len() * 8).saturating_sub(pad_bits);
         let mut in_set = encoding & FIRST_RUN_IS_SET != 0;
-        let (mut bit, mut at) = (from_bit, 0);
+        let mut bit = from_bit;
+        let mut at = 0;
         while at < end {
             let (run, bits) = decode_run(peek(code, at, end));
             at += bits as usize;

@@ -18,20 +18,26 @@ fn changes_around_the_ends_of_words_and_pages_match_a_model() {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (seed >> 33) as usize % count
     };
-    let (mut bitmap, mut on_disk, mut model) = (Bitmap::new(0), Bitmap::new(0), Vec::new());
+    let mut bitmap = Bitmap::new(0);
+    let mut on_disk = Bitmap::new(0);
+    let mut model = Vec::new();
     for round in 0..300 {
-        let (snapshot, before) = (bitmap.clone(), model.clone());
+        let snapshot = bitmap.clone();
+        let before = model.clone();
         if round % 10 == 0 {
             let bits = ENDS[4 + pick(7)];
-            (bitmap, on_disk) = (bitmap.resized(bits * 8), Bitmap::new(bits));
+            bitmap = bitmap.resized(bits * 8);
+            on_disk = Bitmap::new(bits);
             model.resize(bits as usize, true);
         }
         let [a, b] = [(); 2].map(|()| ENDS[pick(11)].min(bitmap.bits()));
-        let (from, to, is_set) = (a.min(b), a.max(b), pick(2) == 0);
+        let from = a.min(b);
+        let to = a.max(b);
+        let is_set = pick(2) == 0;
         let next = |wanted: bool| (from..bitmap.bits()).find(|&bit| model[bit as usize] == wanted);
         assert_eq!((bitmap.next_set(from), bitmap.next_clear(from)), (next(true), next(false)));
-        let (range, part) =
-            (SectorRange { start: from * 8, count: (to - from) * 8 }, &mut model[from as usize..to as usize]);
+        let range = SectorRange { start: from * 8, count: (to - from) * 8 };
+        let part = &mut model[from as usize..to as usize];
         assert_eq!(bitmap.any_set(range), part.contains(&true));
         let changed = if is_set { bitmap.set_range(range) } else { bitmap.clear_range(range) };
         assert_eq!(changed, part.iter().filter(|&&flag| flag != is_set).count() as u64);

@@ -242,11 +242,9 @@ impl SuperBlock {
             ));
         }
         let al_sectors = (al_size_4k * SECTORS_4K) as i64;
-        let (al, bm, size) = (
-            i64::from(self.al_offset_sectors),
-            i64::from(self.bm_offset_sectors),
-            i64::from(self.md_size_sectors),
-        );
+        let al = i64::from(self.al_offset_sectors);
+        let bm = i64::from(self.bm_offset_sectors);
+        let size = i64::from(self.md_size_sectors);
         // Internal metadata lies before its superblock (bitmap, log, superblock), external metadata after it.
         let internal = al < 0;
         let al_expected = if internal { -al_sectors } else { SECTORS_4K as i64 };

@@ -219,7 +219,8 @@ fn block_ack(command: Command, body: &[u8]) -> Result<Packet, Malformed> {
 
 fn sized_write(command: Command, body: &[u8]) -> Result<Packet, Malformed> {
     let p: PTrim = read(command, body)?;
-    let (data, size) = (p.p_data.into(), p.size.get());
+    let data = p.p_data.into();
+    let size = p.size.get();
     Ok(match command {
         Command::Trim => Packet::Trim { data, size },
         Command::Wsame => Packet::Wsame { data, size },

@@ -139,7 +139,8 @@ fn noise() -> impl Strategy<Value = Vec<u64>> {
 
 fn transfer(bitmap: &Bitmap, agreed: &Agreed, use_rle: bool) -> Bitmap {
     let mut received = Bitmap::new(bitmap.bits());
-    let (mut sender, mut receiver) = (BitmapSender::new(), BitmapReceiver::new());
+    let mut sender = BitmapSender::new();
+    let mut receiver = BitmapReceiver::new();
     let mut complete = false;
     while let Some(packet) = sender.next_packet(bitmap, agreed, use_rle) {
         assert!(!complete, "the receiver knows the end");

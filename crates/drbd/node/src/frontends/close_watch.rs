@@ -79,7 +79,8 @@ impl CloseWatch {
         let id = inotify::add_watch(&closes.inotify, node, WatchFlags::CLOSE)?;
         let (waker, wakes) = mpsc::sync_channel(1);
         closes.wakers.lock().insert(id, waker);
-        let (weak, node) = (Arc::downgrade(&device), node.to_owned());
+        let weak = Arc::downgrade(&device);
+        let node = node.to_owned();
         let watch = Self { closes, id, device };
         threads::spawn_named("drop-cache", move || {
             for error in wakes.into_iter().filter_map(|()| drop_unless_mounted(&weak).err()) {

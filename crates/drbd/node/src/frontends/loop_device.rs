@@ -84,7 +84,8 @@ pub(super) fn resume(
     service: ServiceMode,
 ) -> io::Result<(WatchedLoop, u64)> {
     let file = FuseFile::resume(fuse.fds, &fuse.record)?;
-    let (path, size_bytes) = (file.path(), file.size_bytes());
+    let path = file.path();
+    let size_bytes = file.size_bytes();
     // Serve the file first: even querying the loop device may send it a request.
     serve_file(context, file, service)?;
     let mut device = LoopDevice::resume(device.fd.try_clone()?, &device.record).map_err(io::Error::other)?;

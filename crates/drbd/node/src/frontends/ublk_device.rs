@@ -105,7 +105,8 @@ pub(super) fn serve(
 }
 
 pub(super) fn make_node(context: &FrontendContext<'_>, device: Device) -> io::Result<()> {
-    let (node, number) = (context.node(), device.disk_number()?);
+    let node = context.node();
+    let number = device.disk_number()?;
     // An existing node stays, because the administrator may have changed its owner and mode.
     if rustix::fs::stat(&node).is_ok_and(|found| found.st_rdev == number) {
         return Ok(());

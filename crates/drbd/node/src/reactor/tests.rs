@@ -25,7 +25,8 @@ fn run(ring: &mut Reactor, disk: &Rc<Disk>, ops: Vec<DiskOp>) -> Vec<Result<Opti
     for (number, op) in (0..).zip(ops) {
         ring.submit(DiskToken(number), Rc::clone(disk), op);
     }
-    let (mut outcomes, began) = (BTreeMap::new(), Instant::now());
+    let mut outcomes = BTreeMap::new();
+    let began = Instant::now();
     while outcomes.len() < count {
         assert!(began.elapsed() < Duration::from_secs(60), "{} of {count} have completed", outcomes.len());
         let mut completions = Vec::new();
@@ -92,7 +93,8 @@ fn wait_returns_on_readiness_or_timeout() {
     for mut ring in reactors() {
         let (ours, theirs) = UnixStream::pair().unwrap();
         ring.watch(7, &ours, Interest::READ).unwrap();
-        let (mut completions, began) = (Vec::new(), Instant::now());
+        let mut completions = Vec::new();
+        let began = Instant::now();
         // The kernel interrupts a wait when it has task work for the thread, such as tearing down another
         // io_uring.
         for _ in 0..5 {

@@ -183,7 +183,8 @@ mod tests {
             return println!("skip on_an_old_kernel_an_idle_wait_in_the_ring_ends_by_itself: no io_uring");
         };
         let long_ago = Instant::now() - LINGER;
-        let (mut uring, mut finished) = (Uring { active_at: Some(long_ago), ..uring }, Vec::new());
+        let mut uring = Uring { active_at: Some(long_ago), ..uring };
+        let mut finished = Vec::new();
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).unwrap();
         assert!(uring.is_better_left());
         uring.queue(0, opcode::Nop::new().build());

@@ -92,7 +92,8 @@ impl Registry {
             return Err(refused(code::DISK_CONFIGURED, ""));
         }
         let (open, found) = backing::open_disk(disk, meta_disk, *meta_index)?;
-        let (flags, discards) = (found.superblock.flags, found.discard_granularity_bytes != 0);
+        let flags = found.superblock.flags;
+        let discards = found.discard_granularity_bytes != 0;
         let attach = AdminCommand::Attach { volume, disk: Box::new(found), options: options.clone() };
         self.resync_groups.set_dependency(minor, options.resync_after)?;
         let mut warnings = execute(&entry.thread, attach, Some(open))

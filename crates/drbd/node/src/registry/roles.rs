@@ -117,7 +117,8 @@ impl Registry {
         if device.size_sectors == 0 || config.frontends.contains_key(&minor) {
             return Ok(());
         }
-        let (geometry, names) = (config.geometry(&device), config.record.names(minor));
+        let geometry = config.geometry(&device);
+        let names = config.record.names(minor);
         let context = self.frontend_context(thread, minor, device.volume);
         if config.standby.get(&minor).is_some_and(|standby| !standby.fits(geometry)) {
             self.remove_standby(thread, config, minor);

@@ -46,7 +46,8 @@ impl Registry {
     /// Takes over a resource's standby devices from the previous worker. It holds the lock throughout, so that no
     /// command finds a minor without its device.
     pub(super) fn resume_standby(&self, entry: &ResourceEntry, devices: &BTreeMap<u32, ublk::Device>) {
-        let (mut config, began) = (entry.config.lock(), Instant::now());
+        let mut config = entry.config.lock();
+        let began = Instant::now();
         for (&minor, &device) in devices {
             let Some(&(volume, _)) = config.record.minors.get(&minor) else { continue };
             let context = self.frontend_context(&entry.thread, minor, volume);

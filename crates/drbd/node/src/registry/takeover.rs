@@ -57,7 +57,8 @@ impl Registry {
                 Ok(entry) => {
                     entry.requires_lease.store(leased_resources.contains(&record.name), Relaxed);
                     entry.recovery.begin(record.primaries.iter().chain(own.keys()).copied().collect());
-                    let (registry, began) = (Arc::clone(self), Instant::now());
+                    let registry = Arc::clone(self);
+                    let began = Instant::now();
                     let standby: BTreeMap<u32, ublk::Device> =
                         standby.extract_if(.., |minor, _| record.minors.contains_key(minor)).collect();
                     takeovers.push(Takeover { registry, entry, record, frontends: own, standby, began });

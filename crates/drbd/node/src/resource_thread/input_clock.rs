@@ -44,7 +44,8 @@ mod tests {
 
     #[test]
     fn the_time_advances_with_input_only() {
-        let (clock, pause) = (InputClock::start(), Duration::from_millis(2));
+        let clock = InputClock::start();
+        let pause = Duration::from_millis(2);
         let first = clock.now();
         std::thread::sleep(pause);
         assert_eq!(clock.now(), first);

@@ -24,7 +24,8 @@ impl ResourceThread {
     /// Writes queued data to the replication sockets. Returns true if this caused an event for the DRBD state
     /// machine, such as a broken socket, because handling the event may have queued more data.
     pub(super) fn flush_sockets(&mut self) -> bool {
-        let (mut broken, mut blocked_changes) = (Vec::new(), Vec::new());
+        let mut broken = Vec::new();
+        let mut blocked_changes = Vec::new();
         let corks = self.driver.engine.corks();
         let ports = &mut self.driver.ports;
         for (&id, socket) in &mut ports.sockets {

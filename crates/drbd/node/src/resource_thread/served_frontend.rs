@@ -117,7 +117,8 @@ impl ServedFrontend {
 
     fn count_time(&mut self, now: drbd_engine::Instant) {
         self.request_time += now.since(self.counted_until) * self.counted as u32;
-        (self.counted_until, self.counted) = (now, self.in_flight);
+        self.counted_until = now;
+        self.counted = self.in_flight;
     }
 
     /// Records the number and the total time of the requests to a volume's frontends.

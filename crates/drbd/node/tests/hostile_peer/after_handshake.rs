@@ -100,7 +100,9 @@ fn peer_that_reads_no_replies_is_throttled_and_dropped() {
         let before = resident_kib();
         let flood = peer.packet(&packet, 0).repeat(1000);
         peer.data.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
-        let (begun, mut sent, mut highest) = (Instant::now(), 0, 0);
+        let begun = Instant::now();
+        let mut sent = 0;
+        let mut highest = 0;
         while daemon.status().connection == ConnectionState::Connected {
             if begun.elapsed() > if fills { Duration::from_secs(60) } else { Duration::from_secs(5) } {
                 assert!(!fills, "{packet:?}: the peer was never dropped");

@@ -68,7 +68,8 @@ impl Daemon {
         if let Some(disk) = &disk {
             attach(&handle, disk.try_clone().unwrap());
         }
-        let (local, peer) = (free_address(), free_address());
+        let local = free_address();
+        let peer = free_address();
         let options = NetOptions {
             ping_int_s: 120,
             ping_timeout_ds: 3,
@@ -104,7 +105,8 @@ impl Daemon {
     pub fn open_sockets(&self) -> [TcpStream; 2] {
         let begun = Instant::now();
         while begun.elapsed() < TIMEOUT {
-            let (mut data, mut meta) = (self.connect(), self.connect());
+            let mut data = self.connect();
+            let mut meta = self.connect();
             let mut offer = [0; 80];
             let met = data
                 .write_all(&encode_initial(&Packet::InitialData))
@@ -134,7 +136,8 @@ impl Daemon {
             };
             peer.send(&answer, 0);
         }
-        let (role, disk) = (Role::Secondary, DiskState::UpToDate);
+        let role = Role::Secondary;
+        let disk = DiskState::UpToDate;
         let conn = ConnectionState::WFReportParams;
         let word = StateWord::new(role, Role::Unknown, conn, disk, DiskState::DUnknown);
         peer.send(&Packet::State(word), 0);
@@ -247,7 +250,8 @@ fn current_disk() -> File {
 
 fn attach(handle: &ThreadHandle, file: File) {
     let mut read = |offset: u64, bytes: &mut [u8]| file.read_exact_at(bytes, offset);
-    let (place, sizes) = (Placement::Internal, DiskSizes::of_one(DISK_BYTES));
+    let place = Placement::Internal;
+    let sizes = DiskSizes::of_one(DISK_BYTES);
     let (block, layout) = attach::read_superblock(&mut read, place, DISK_BYTES, DISK_BYTES).unwrap();
     let found = attach::read_disk_state(&mut read, block, place, sizes, &layout, 512, 4096).unwrap();
     let command = AdminCommand::Attach { volume: 0, disk: Box::new(found), options: DiskOptions::default() };

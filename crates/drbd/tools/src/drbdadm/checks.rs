@@ -15,8 +15,10 @@ pub(super) fn refuse_proxy(cli: &Cli, selected: &[Selected<'_>], node: &str) -> 
     if cli.resources == ["all"] {
         eprintln!("WARN: no normal resources defined for this host ({node})!?");
     }
-    for name in selected.iter().map(|one| &one.resource.name.text).filter(|_| cli.resources != ["all"]) {
-        eprintln!("There is no proxy config for host {node} in resource {name}.");
+    if cli.resources != ["all"] {
+        for name in selected.iter().map(|one| &one.resource.name.text) {
+            eprintln!("There is no proxy config for host {node} in resource {name}.");
+        }
     }
     EXIT_USAGE
 }

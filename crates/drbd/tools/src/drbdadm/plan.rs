@@ -126,7 +126,8 @@ impl<'c> Plan<'c> {
             Verb::Resize
                 if volumes.len() > 1 && self.setup.iter().any(|own| own.setting.option.name == "size") =>
             {
-                let (name, number) = (&resource.name.text, volumes[0].volume.number);
+                let name = &resource.name.text;
+                let number = volumes[0].volume.number;
                 eprintln!(
                     "{name} has several volumes, and --size applies to one. Name it, as in {name}/{number}"
                 );

@@ -82,7 +82,8 @@ fn select_one<'c>(cli: &Cli, config: &'c Config, node: &str, word: &str) -> Resu
         return Err(EXIT_USAGE);
     };
     if resource.is_stacked(node) != cli.stacked && !cli.verb.is_dump() {
-        let (is, mode) = (kind(!cli.stacked), kind(cli.stacked));
+        let is = kind(!cli.stacked);
+        let mode = kind(cli.stacked);
         eprintln!("'{name}' is a {is} resource, and not available in {mode} mode.");
         return Err(EXIT_USAGE);
     }

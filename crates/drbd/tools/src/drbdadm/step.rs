@@ -270,7 +270,8 @@ impl<'c> Step<'c> {
                 words.extend(option_words(&resource.sections.options));
             }
             Self::NewMinor(of) => {
-                let (minor, volume) = (of.minor().to_string(), of.volume.number.to_string());
+                let minor = of.minor().to_string();
+                let volume = of.volume.number.to_string();
                 push(&["new-minor", &of.resource.name.text, &minor, &volume]);
             }
             Self::Attach(of) => {
@@ -358,19 +359,22 @@ impl<'c> Step<'c> {
                 words.extend(option_words(&of.resource.sections.startup));
             }
             Self::SetGi(of, text, force) => {
-                let (minor, index) = (of.minor().to_string(), of.index_word("flex-external"));
+                let minor = of.minor().to_string();
+                let index = of.index_word("flex-external");
                 push(&[&minor, "v08", of.meta_disk(), &index, "set-gi"]);
                 words.extend((!text.is_empty()).then(|| (*text).to_owned()));
                 words.extend(force.then(|| "--force".to_owned()));
             }
             Self::CreateMd(of, setup, force) => {
-                let (minor, index) = (of.minor().to_string(), of.index_word("flex-external"));
+                let minor = of.minor().to_string();
+                let index = of.index_word("flex-external");
                 push(&[&minor, "v08", of.meta_disk(), &index, "create-md"]);
                 words.extend(setup.iter().map(SetupOption::word));
                 words.extend(force.then(|| "--force".to_owned()));
             }
             Self::Meta(of, verb, force) => {
-                let (minor, index) = (of.minor().to_string(), of.index_word("flex-external"));
+                let minor = of.minor().to_string();
+                let index = of.index_word("flex-external");
                 push(&[&minor, "v08", of.meta_disk(), &index, verb]);
                 words.extend(force.then(|| "--force".to_owned()));
             }

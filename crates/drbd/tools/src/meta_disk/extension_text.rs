@@ -38,6 +38,7 @@ pub fn parse(text: &str) -> Result<Extension, usize> {
 }
 
 fn range(start: &str, count: &str) -> Option<SectorRange> {
-    let (start, count) = (start.parse::<u64>().ok()?, u64::from(count.parse::<u32>().ok()?));
+    let start = start.parse::<u64>().ok()?;
+    let count = u64::from(count.parse::<u32>().ok()?);
     start.checked_add(count).map(|_| SectorRange::new(start, count))
 }

@@ -123,8 +123,8 @@ fn without_record(disk: &MetaDisk, force: bool) -> Result<Option<Found>, Failed>
     }
     match latest(disk, found)? {
         Some(Found { block, layout }) if !force => {
-            let (path, minor) =
-                (disk.path.display(), disk.minor.map_or("-".to_owned(), |minor| minor.to_string()));
+            let path = disk.path.display();
+            let minor = disk.minor.map_or("-".to_owned(), |minor| minor.to_string());
             eprintln!(
                 "{path} has meta data for a disk of {} bytes, with the current UUID {:016X}, but this node \
                  has no record of that disk. Nothing was changed.\n\

@@ -201,7 +201,9 @@ fn read_bitmap(tokens: &mut Lexer<'_>, words_max: u64) -> Result<(Vec<(u64, u64)
     const WHAT: &str = "repeat count, 16-digit hex number, or closing brace (})";
     tokens.word("bm")?;
     tokens.punctuation('{')?;
-    let (mut runs, mut words, mut is_too_long) = (Vec::new(), 0_u64, false);
+    let mut runs = Vec::new();
+    let mut words = 0_u64;
+    let mut is_too_long = false;
     loop {
         let (times, word) = match tokens.next() {
             Token::Punctuation('}') => return Ok((runs, is_too_long)),

@@ -138,7 +138,8 @@ fn created_meta_data_matches_drbdmeta() {
             println!("skip created_meta_data_matches_drbdmeta: needs root, loop devices and drbdmeta");
             return;
         };
-        let (mut ours, mut theirs) = (std::fs::read(ours).unwrap(), std::fs::read(theirs).unwrap());
+        let mut ours = std::fs::read(ours).unwrap();
+        let mut theirs = std::fs::read(theirs).unwrap();
         // Lockstep generates the device UUID here, whereas upstream leaves that to drbdadm.
         let uuid = (bytes as usize & !4095) - 4096 + 40;
         ours[uuid..uuid + 8].fill(0);

@@ -121,7 +121,8 @@ fn a_restore_keeps_the_state_of_the_disk() {
         (block.flags, block.uuids, block.extension)
     );
 
-    let (theirs, file) = (blank("theirs"), directory.path().join("dump"));
+    let theirs = blank("theirs");
+    let file = directory.path().join("dump");
     std::fs::write(&file, &text).unwrap();
     let Some(output) = drbdmeta(&theirs, "-", &["restore-md", file.to_str().unwrap()]) else {
         return println!("skip a_restore_keeps_the_state_of_the_disk: needs root, loop devices and drbdmeta");

@@ -48,13 +48,15 @@ fn sections(rng: &mut Rng) -> String {
 
 /// Writes drbd.conf with one resource for the hosts a and b, and a template that it may use.
 fn generate(rng: &mut Rng, directory: &Path) {
-    let (is_implicit, link) = (rng.bool(), rng.u8(0..6));
+    let is_implicit = rng.bool();
+    let link = rng.u8(0..6);
     let volume = |body: String| if is_implicit { body } else { format!("volume 3 {{ {body} }}\n") };
     let mut parts =
         ["device minor 7;", "disk /dev/sdb1;", *rng.choice(&["meta-disk internal;", ""]).unwrap()];
     rng.shuffle(&mut parts);
     let (shared, own) = parts.split_at(rng.usize(0..=3));
-    let (shared, own) = (shared.concat(), own.concat());
+    let shared = shared.concat();
+    let own = own.concat();
     let mut body = if shared.is_empty() { String::new() } else { volume(shared) };
     let is_numbered = link >= 2 || rng.bool();
     let mut endpoints = String::new();
@@ -86,7 +88,8 @@ fn generate(rng: &mut Rng, directory: &Path) {
         body += &format!("connection {{ {ends} {options} {of_volume} }}\n");
     }
     body += if rng.u8(0..4) == 0 { "template-file \"shared.tpl\";\n" } else { "skip { on c { } }\n" };
-    let (common, own) = (sections(rng), sections(rng));
+    let common = sections(rng);
+    let own = sections(rng);
     let global = "global { disable-ip-verification; usage-count no; }";
     let text = format!("{global}\ncommon {{\n{common}}}\nresource r0 {{\n{body}{own}}}\n");
     std::fs::write(directory.join("drbd.conf"), text).unwrap();
@@ -99,7 +102,8 @@ fn original(path: &Path, words: &[&str]) -> Option<String> {
     let mut program = Command::new(ORIGINAL);
     program.env("__DRBD_NODE__", "a").arg("-c").arg(path).args(words).stdin(Stdio::null());
     let output = program.output().unwrap();
-    let (text, errors) = (std::fs::read_to_string(path).unwrap(), String::from_utf8_lossy(&output.stderr));
+    let text = std::fs::read_to_string(path).unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() || errors.contains("ambiguous inheritance"), "{text}{errors}");
     output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
 }

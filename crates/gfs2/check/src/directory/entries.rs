@@ -20,9 +20,12 @@ pub(crate) struct Entry<'a> {
 
 /// Sets `fault`, unless it is set, if anything is damaged.
 pub(super) fn parse<'a>(area: &'a [u8], fault: &mut Option<String>) -> Vec<Entry<'a>> {
-    let (mut entries, mut at, mut is_lost) = (Vec::new(), 0, false);
+    let mut entries = Vec::new();
+    let mut at = 0;
+    let mut is_lost = false;
     while let Ok((dirent, after)) = Dirent::ref_from_prefix(&area[at..]) {
-        let (record, room) = (usize::from(dirent.record_bytes.get()), area.len() - at);
+        let record = usize::from(dirent.record_bytes.get());
+        let room = area.len() - at;
         let leads_on = record.is_multiple_of(ALIGNMENT_BYTES)
             && record >= size_of::<Dirent>()
             && (record == room || record + DIRENT_BYTES_MIN <= room);

@@ -53,7 +53,8 @@ impl Listing {
 
     /// Reads a damaged directory. Of two entries with one name it keeps the first whose hash confirms it.
     pub fn salvage(draft: &Draft<'_>, inode: Inode, strays: &[u64]) -> Result<Self> {
-        let (mut names, mut doubtful) = (BTreeMap::new(), BTreeMap::new());
+        let mut names = BTreeMap::new();
+        let mut doubtful = BTreeMap::new();
         let layout = super::read(draft, &inode, strays, |entry| {
             let kept = if entry.is_confirmed { &mut names } else { &mut doubtful };
             kept.entry(entry.name.to_vec()).or_insert(entry.target);
@@ -100,10 +101,12 @@ impl Listing {
         dinode.entries.set(entries.len() as u32);
         dinode.nlink.set(entries.iter().filter(|entry| entry.kind == DIRECTORY).count() as u32);
         dinode.flags.set((dinode.flags().without(Flags::EXHASH) | Flags::JDATA).0);
-        (dinode.height, dinode.depth) = (0.into(), 0.into());
+        dinode.height = 0.into();
+        dinode.depth = 0.into();
         let stuffed_bytes = draft.geometry().stuffed_bytes_max;
         if fitting(&entries, stuffed_bytes) == entries.len() {
-            (dinode.size, dinode.payload_format) = ((stuffed_bytes as u64).into(), PAYLOAD_FORMAT.into());
+            dinode.size = (stuffed_bytes as u64).into();
+            dinode.payload_format = PAYLOAD_FORMAT.into();
             fill(inode.body_mut(), &entries);
         } else {
             entries.sort_by_key(|entry| entry.hash);
@@ -123,10 +126,12 @@ fn fitting(entries: &[NewEntry<'_>], room: usize) -> usize {
 
 fn fill(area: &mut [u8], entries: &[NewEntry<'_>]) {
     clear(area);
-    let (mut last, mut end) = (0, 0);
+    let mut last = 0;
+    let mut end = 0;
     for entry in entries {
         insert(area, last, entry);
-        (last, end) = (end, end + dirent_size(entry.name.len()));
+        last = end;
+        end += dirent_size(entry.name.len());
     }
 }
 
@@ -153,8 +158,9 @@ impl HashTable<'_> {
             .flat_map(|(addr, own)| std::iter::repeat_n(U64::new(*addr), 1 << (depth - own)));
         let table = Vec::from_iter(runs).as_bytes().to_vec();
         let dinode = self.inode.dinode_mut();
-        (dinode.size, dinode.depth, dinode.payload_format) =
-            ((table.len() as u64).into(), depth.into(), 0.into());
+        dinode.size = (table.len() as u64).into();
+        dinode.depth = depth.into();
+        dinode.payload_format = 0.into();
         dinode.flags |= Flags::EXHASH.0;
         if let Some(inside) = self.inode.body_mut().get_mut(..table.len()) {
             inside.copy_from_slice(&table);

@@ -152,8 +152,8 @@ impl Locator<'_> {
             };
         let mut shown = Vec::new();
         for group in groups {
-            let (is_damaged, space) =
-                (Bitmap::read(self.draft, &group)?.is_damaged(), bitmaps::read(self.draft, &[group])?);
+            let is_damaged = Bitmap::read(self.draft, &group)?.is_damaged();
+            let space = bitmaps::read(self.draft, &[group])?;
             for addr in
                 space.blocks().filter(|addr| is_damaged || space.marked(*addr) == Some(BlockState::Dinode))
             {

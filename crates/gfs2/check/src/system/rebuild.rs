@@ -99,7 +99,8 @@ impl Rebuilder<'_> {
     }
 
     fn is_right_index(&self, rindex: &Inode) -> Result<bool> {
-        let (listed, groups) = (groups::read_index(self.draft, rindex)?, self.groups());
+        let listed = groups::read_index(self.draft, rindex)?;
+        let groups = self.groups();
         let is_same = listed.iter().zip(&groups).all(|(listed, group)| groups::is_same(listed, group));
         Ok(is_same && listed.len() == groups.len() && rindex.dinode().size == size_of_val(&groups[..]) as u64)
     }
@@ -167,7 +168,8 @@ impl Rebuilder<'_> {
     }
 
     fn make_file(&mut self, role: Role) -> Result {
-        let (mut inode, draft) = (self.new_inode(role)?, self.draft);
+        let mut inode = self.new_inode(role)?;
+        let draft = self.draft;
         let addr = inode.addr();
         match role {
             Role::Inum => self.store(&mut inode, &new_generation(self.now).to_be_bytes()),

@@ -117,7 +117,8 @@ impl Role {
 
     /// Whether an inode can serve in this role, whatever its flags.
     pub fn fits(self, draft: &Draft<'_>, inode: &Inode) -> Result<bool> {
-        let (dinode, size) = (inode.dinode(), inode.dinode().size.get());
+        let dinode = inode.dinode();
+        let size = inode.dinode().size.get();
         let is_record = |bytes: usize| dinode.is_stuffed() && size == bytes as u64;
         let content = || BlockMap::read(draft, inode, size >> draft.geometry().block.shift());
         Ok(match self {

@@ -62,7 +62,8 @@ impl FileSystem {
         let master = superblock.master_dir.addr.get();
         let statfs = read_system_files(&self.state, master)?.statfs;
         let mut core = self.state.core()?;
-        (core.system_inodes.master, core.system_inodes.statfs) = (master, statfs);
+        core.system_inodes.master = master;
+        core.system_inodes.statfs = statfs;
         core.enable_glocks();
         drop(core);
         self.start_glock_threads(dlm);
@@ -102,7 +103,8 @@ impl FileSystem {
 
     /// Starts the threads that answer other nodes' requests. They end with the connection to the lock manager.
     pub(super) fn start_glock_threads(&self, dlm: &Arc<LockDlm>) {
-        let (for_basts, for_demotions) = (Arc::clone(dlm), Arc::clone(dlm));
+        let for_basts = Arc::clone(dlm);
+        let for_demotions = Arc::clone(dlm);
         self.background.spawn("gfs2-bast", move |fs| Err(fs.demoter().receive_callbacks(&for_basts)));
         self.background.spawn("gfs2-demote", move |fs| {
             let ended = fs.demoter().run(&for_demotions);

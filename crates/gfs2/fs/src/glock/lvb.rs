@@ -23,7 +23,8 @@ impl Core {
     }
 
     fn rgrp_lvb(&mut self, addr: u64) -> Option<RgrpLvb> {
-        let (index, block) = (self.rgrps.at(addr)?, self.cached_block(addr)?);
+        let index = self.rgrps.at(addr)?;
+        let block = self.cached_block(addr)?;
         let header = RgrpHeader::check(&block, &index).ok()?;
         let unlinked_in = |part: u32| {
             let block = self.cached_block(addr + u64::from(part))?;

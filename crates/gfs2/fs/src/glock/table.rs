@@ -193,7 +193,8 @@ impl GlockTable {
             self.glocks.remove(&name);
         } else {
             let glock = self.changing(name);
-            (glock.mode, glock.is_changing) = (mode, false);
+            glock.mode = mode;
+            glock.is_changing = false;
         }
         self.check_invariants(name);
     }

@@ -123,7 +123,8 @@ impl Growth<'_> {
     /// Allocates and writes `mib` MiB of `file`. `content` initializes each zeroed block, given its logical
     /// number and disk address.
     fn fill(&self, file: u64, mib: u32, content: impl Fn(&mut [u8], u64, u64)) -> Result<(), Error> {
-        let (block, bytes) = (self.state.geometry.block, u64::from(mib) << 20);
+        let block = self.state.geometry.block;
+        let bytes = u64::from(mib) << 20;
         self.files.allocate(file, 0..bytes, false)?;
         let (_, extents) = system_file_extents(self.files.runner(), file)?;
         let missing = Error::Refused(Errno::IO);

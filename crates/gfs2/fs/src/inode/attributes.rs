@@ -167,7 +167,8 @@ impl<'t, 'c> Inode<'t, 'c> {
         if flags.contains(Flags::IMMUTABLE) || flags.contains(Flags::APPEND_ONLY) {
             return Err(Abort::Refused(Errno::PERM));
         }
-        let (uid, gid) = (changes.uid.unwrap_or(before.uid.get()), changes.gid.unwrap_or(before.gid.get()));
+        let uid = changes.uid.unwrap_or(before.uid.get());
+        let gid = changes.gid.unwrap_or(before.gid.get());
         if (uid, gid) != (before.uid.get(), before.gid.get()) {
             let blocks = before.blocks.get() as i64;
             QuotaRecords::new(self.tx).charge(before.uid.get(), before.gid.get(), -blocks)?;
@@ -178,7 +179,8 @@ impl<'t, 'c> Inode<'t, 'c> {
         if let Some(mode) = changes.mode {
             dinode.mode = U32::new(dinode.mode.get() & !0o7777 | mode & 0o7777);
         }
-        (dinode.uid, dinode.gid) = (U32::new(uid), U32::new(gid));
+        dinode.uid = U32::new(uid);
+        dinode.gid = U32::new(gid);
         if let Some(time) = changes.atime {
             dinode.set_atime(time);
         }

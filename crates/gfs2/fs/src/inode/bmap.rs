@@ -130,7 +130,8 @@ impl<'t, 'c> BlockMap<'t, 'c> {
     /// checkpointed.
     pub fn evict_journaled_data(&mut self) -> Attempt<()> {
         let height = Dinode::from_block(&self.tx.dinode(self.ino)?).map_or(0, |dinode| dinode.height.get());
-        let (mut at, end) = (0, if height == 0 { 0 } else { self.max_blocks(height) });
+        let mut at = 0;
+        let end = if height == 0 { 0 } else { self.max_blocks(height) };
         while at < end {
             let extent = self.map(at, end - at)?;
             if let Some(first) = extent.physical {
@@ -191,10 +192,12 @@ impl<'t, 'c> BlockMap<'t, 'c> {
         let (dinode, _) = self.tx.modify_dinode(self.ino)?;
         dinode.blocks = U64::new(dinode.blocks.get().saturating_add_signed(blocks));
         if let Some(goal) = goal {
-            (dinode.goal_data, dinode.goal_meta) = (U64::new(goal), U64::new(goal));
+            dinode.goal_data = U64::new(goal);
+            dinode.goal_meta = U64::new(goal);
         }
-        let (uid, gid, is_system) =
-            (dinode.uid.get(), dinode.gid.get(), dinode.flags().contains(Flags::SYSTEM));
+        let uid = dinode.uid.get();
+        let gid = dinode.gid.get();
+        let is_system = dinode.flags().contains(Flags::SYSTEM);
         if is_system { Ok(()) } else { QuotaRecords::new(self.tx).charge(uid, gid, blocks) }
     }
 
@@ -373,7 +376,8 @@ impl<'t, 'c> BlockMap<'t, 'c> {
             }
         }
         self.tx.require_blocks(&missing)?;
-        let (mut at, mut extents) = (blocks.start, Vec::new());
+        let mut at = blocks.start;
+        let mut extents = Vec::new();
         while at < blocks.end {
             let extent = self.map(at, blocks.end - at)?;
             at += extent.blocks;

@@ -66,7 +66,8 @@ impl<'t, 'c> Directory<'t, 'c> {
             if let Some((entry, previous)) =
                 directory::find(&block[entries_offset(kind)..], name, hash).at(addr)?
             {
-                let (inum, kind) = (entry.dirent.inum, entry.dirent.kind.get());
+                let inum = entry.dirent.inum;
+                let kind = entry.dirent.kind.get();
                 return Ok(Some(DirentLocation { inum, kind, addr, at: entry.offset, previous }));
             }
             if kind == BlockKind::Dinode {

@@ -78,7 +78,9 @@ impl<'t, 'c> FileData<'t, 'c> {
                 block[DINODE_BYTES..][offset as usize..end as usize].to_vec(),
             )]);
         }
-        let (size, mut at, mut segments) = (self.block_bytes(), offset, Vec::new());
+        let size = self.block_bytes();
+        let mut at = offset;
+        let mut segments = Vec::new();
         while at < end {
             let within = at % size;
             let extent =
@@ -199,7 +201,9 @@ impl<'t, 'c> FileData<'t, 'c> {
         is_new: bool,
     ) -> Attempt<()> {
         let size = self.block_bytes() as usize;
-        let (mut block, mut at, mut done) = (first, within, 0);
+        let mut block = first;
+        let mut at = within;
+        let mut done = 0;
         while done < len as usize {
             let here = (size - at).min(len as usize - done);
             let content = if is_new { self.tx.create_data(block)? } else { self.tx.modify_data(block)? };
@@ -207,7 +211,8 @@ impl<'t, 'c> FileData<'t, 'c> {
                 content[at..at + here].copy_from_slice(&payload[done..done + here]);
             }
             done += here;
-            (block, at) = (block + 1, 0);
+            block += 1;
+            at = 0;
         }
         Ok(())
     }
@@ -216,7 +221,8 @@ impl<'t, 'c> FileData<'t, 'c> {
     /// and `end_truncate`.
     pub fn resize(&mut self, new: u64) -> Attempt<()> {
         let dinode = self.regular_dinode()?;
-        let (old, now) = (dinode.size.get(), self.tx.now());
+        let old = dinode.size.get();
+        let now = self.tx.now();
         if dinode.flags().contains(Flags::IMMUTABLE) || dinode.flags().contains(Flags::APPEND_ONLY) {
             return Err(Abort::Refused(Errno::PERM));
         }
@@ -295,7 +301,8 @@ impl<'t, 'c> FileData<'t, 'c> {
         let Some(block) = BlockMap::new(self.tx, self.ino).map(range.start / size, 1)?.physical else {
             return Ok(());
         };
-        let (from, len) = (range.start % size, range.end - range.start);
+        let from = range.start % size;
+        let len = range.end - range.start;
         if is_journaled {
             self.tx.modify_data(block)?[from as usize..(from + len) as usize].fill(0);
         } else {
@@ -338,7 +345,9 @@ impl<'t, 'c> FileData<'t, 'c> {
     /// Zeroes the partial blocks at both ends of `range`. Returns the logical blocks between them, which the
     /// caller must free.
     pub fn begin_punch_hole(&mut self, range: Range<u64>) -> Attempt<Range<u64>> {
-        let (dinode, now, size) = (self.regular_dinode()?, self.tx.now(), self.block_bytes());
+        let dinode = self.regular_dinode()?;
+        let now = self.tx.now();
+        let size = self.block_bytes();
         if dinode.flags().contains(Flags::IMMUTABLE) || dinode.flags().contains(Flags::APPEND_ONLY) {
             return Err(Abort::Refused(Errno::PERM));
         }
@@ -355,7 +364,8 @@ impl<'t, 'c> FileData<'t, 'c> {
             content[(range.start as usize).min(end)..end].fill(0);
             return Ok(0..0);
         }
-        let (first, last) = (range.start.div_ceil(size), end / size);
+        let first = range.start.div_ceil(size);
+        let last = end / size;
         if first > last {
             self.zero_partial_block(range.start..end)?;
             return Ok(0..0);
@@ -371,7 +381,8 @@ impl<'t, 'c> FileData<'t, 'c> {
     /// ENXIO if `offset` is at or beyond the end of the file, or no data follows.
     pub fn seek(&mut self, offset: u64, wanted: Seek) -> Attempt<u64> {
         let dinode = self.regular_dinode()?;
-        let (end, size) = (dinode.size.get(), self.block_bytes());
+        let end = dinode.size.get();
+        let size = self.block_bytes();
         if offset >= end {
             return Err(Abort::Refused(Errno::NXIO));
         }

@@ -84,10 +84,12 @@ mod tests {
 
     #[test]
     fn an_exclusive_holder_excludes_all_others() {
-        let (locks, inside) = (InodeIoLocks::default(), AtomicU32::new(0));
+        let locks = InodeIoLocks::default();
+        let inside = AtomicU32::new(0);
         std::thread::scope(|scope| {
             for thread in 0..4 {
-                let (locks, inside) = (&locks, &inside);
+                let locks = &locks;
+                let inside = &inside;
                 scope.spawn(move || {
                     for step in 0..500 {
                         let is_exclusive = (thread + step) % 3 == 0;

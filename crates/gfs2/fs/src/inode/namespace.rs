@@ -144,7 +144,8 @@ impl<'t, 'c> DirectoryTree<'t, 'c> {
         parent: &Dinode,
         new: &NewInode<'_>,
     ) -> Attempt<()> {
-        let (now, is_directory) = (self.tx.now(), kind == FileType::Directory);
+        let now = self.tx.now();
+        let is_directory = kind == FileType::Directory;
         let stuffed = self.tx.core.geometry.stuffed_bytes_max as u64;
         let inherited =
             parent.flags().0 & (Flags::SYSTEM.0 | if is_directory { Flags::INHERIT_JDATA.0 } else { 0 });
@@ -158,15 +159,18 @@ impl<'t, 'c> DirectoryTree<'t, 'c> {
             <Dinode as zerocopy::FromBytes>::mut_from_prefix(block).expect("a block can hold a dinode");
         dinode.num = inum;
         dinode.mode = U32::new(new.mode);
-        (dinode.uid, dinode.gid) = (U32::new(new.uid), U32::new(new.gid));
+        dinode.uid = U32::new(new.uid);
+        dinode.gid = U32::new(new.gid);
         dinode.nlink = U32::new(if is_directory { 2 } else { 1 });
         dinode.size = U64::new(if is_directory { stuffed } else { new.target.len() as u64 });
         dinode.blocks = U64::new(1);
         dinode.set_atime(now);
         dinode.set_mtime(now);
         dinode.set_ctime(now);
-        (dinode.major, dinode.minor) = (U32::new(new.device.major), U32::new(new.device.minor));
-        (dinode.goal_meta, dinode.goal_data) = (inum.addr, inum.addr);
+        dinode.major = U32::new(new.device.major);
+        dinode.minor = U32::new(new.device.minor);
+        dinode.goal_meta = inum.addr;
+        dinode.goal_data = inum.addr;
         dinode.generation = inum.formal_ino;
         dinode.flags = U32::new(inherited | if is_journaled { Flags::JDATA.0 } else { 0 });
         dinode.payload_format = U32::new(if is_directory { PAYLOAD_FORMAT } else { 0 });

@@ -328,7 +328,8 @@ impl<'t, 'c> Xattrs<'t, 'c> {
             BlockMap::new(self.tx, self.ino).free_blocks(&freed, true)?;
         }
         let (dinode, _) = self.tx.modify_dinode(self.ino)?;
-        let (first, is_indirect) = (dinode.eattr.get(), dinode.flags().contains(Flags::EA_INDIRECT));
+        let first = dinode.eattr.get();
+        let is_indirect = dinode.flags().contains(Flags::EA_INDIRECT);
         if kept == 0 {
             dinode.eattr = U64::ZERO;
             dinode.flags = U32::new(dinode.flags().without(Flags::EA_INDIRECT).0);

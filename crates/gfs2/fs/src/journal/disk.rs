@@ -88,7 +88,9 @@ impl Journal {
     /// Maps `blocks` journal blocks to device offsets and lengths in bytes. `position` may exceed the
     /// journal's length and wraps around.
     pub fn byte_ranges(&self, position: u64, blocks: u64) -> Vec<(u64, usize)> {
-        let (mut at, mut left, mut ranges) = ((position % u64::from(self.blocks)) as u32, blocks, Vec::new());
+        let mut at = (position % u64::from(self.blocks)) as u32;
+        let mut left = blocks;
+        let mut ranges = Vec::new();
         while left > 0 {
             let (addr, here) = self.extent_at(at);
             let here = u64::from(here).min(left);
@@ -104,7 +106,8 @@ impl Journal {
     }
 
     fn corrupt_at(&self, at: u32) -> impl FnOnce(Malformed) -> JournalError {
-        let (jid, block) = (self.jid, self.address(at));
+        let jid = self.jid;
+        let block = self.address(at);
         move |cause| JournalError::Corrupt { jid, damage: Corruption { block, cause } }
     }
 
@@ -160,7 +163,9 @@ impl Journal {
         on_damage: OnDamage<'_>,
         mut visit: impl FnMut(u32, &[u8], DescriptorKind, u32, u32) -> Result<(), JournalError>,
     ) -> Result<u32, JournalError> {
-        let (mut at, end, mut unknown) = (last.tail.get(), last.block.get(), 0);
+        let mut at = last.tail.get();
+        let end = last.block.get();
+        let mut unknown = 0;
         if at >= self.blocks {
             let why = Malformed::new("log header", "lh_tail", at, format_args!("below {}", self.blocks));
             return Err(self.corrupt_at(end)(why));
@@ -169,7 +174,8 @@ impl Journal {
             let block = self.read(device, at, 1)?;
             let length = match self.descriptor_in(&block, at, end) {
                 Ok(Some((descriptor, kind))) => {
-                    let (length, count) = (descriptor.length.get(), descriptor.count.get());
+                    let length = descriptor.length.get();
+                    let count = descriptor.count.get();
                     match kind {
                         Some(kind) => visit(at, &block, kind, length, count)?,
                         None => unknown += 1,

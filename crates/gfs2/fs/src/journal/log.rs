@@ -270,7 +270,8 @@ impl Log {
     /// calls.
     pub fn end_checkpoint(&mut self, end: u64) {
         self.pending.clear();
-        (self.checkpointed, self.partial_checkpoints) = (end, 0);
+        self.checkpointed = end;
+        self.partial_checkpoints = 0;
         self.check_invariants();
     }
 

@@ -93,7 +93,8 @@ impl<'a> JournalReplay<'a> {
     }
 
     fn recover_statfs(&self, node: &NodeFiles, statfs: u64, last: &LogHeader) -> io::Result<()> {
-        let (before, this) = (self.read_master_statfs(statfs)?, MergeMarker::new(node, last));
+        let before = self.read_master_statfs(statfs)?;
+        let this = MergeMarker::new(node, last);
         let index = node.journal.jid as usize % before.merged.len();
         if before.last_merged != this && before.merged[index] != this {
             let mut after = MasterStatfs {

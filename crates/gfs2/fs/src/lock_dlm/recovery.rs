@@ -38,7 +38,8 @@ impl Default for RecoveryState {
 
 impl RecoveryState {
     pub(super) fn block(&mut self) {
-        (self.epoch, self.is_blocked) = (self.epoch + 1, true);
+        self.epoch += 1;
+        self.is_blocked = true;
     }
 
     pub(super) fn start_lockspace_recovery(&mut self) {

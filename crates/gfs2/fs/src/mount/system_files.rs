@@ -58,7 +58,8 @@ pub(crate) fn system_file_extents(runner: &Runner<'_>, ino: u64) -> Result<(u64,
     let size = runner.run(|tx| Inode::new(tx, ino).attributes())?.size;
     let blocks = size >> geometry.block.shift();
     let step = MAP_BATCH_BLOCKS * geometry.indirect_pointers as u64;
-    let (mut at, mut extents): (u64, Vec<Extent>) = (0, Vec::new());
+    let mut at: u64 = 0;
+    let mut extents: Vec<Extent> = Vec::new();
     while at < blocks.min(SYSTEM_FILE_BYTES_MAX >> geometry.block.shift()) {
         extents.extend(runner.run(|tx| BlockMap::new(tx, ino).map_range(at..blocks.min(at + step)))?);
         at += step;
@@ -74,8 +75,8 @@ pub(crate) fn read_system_files(state: &MountState, master: u64) -> Result<Syste
     loop {
         tries_left -= 1;
         let uncached = MountState::new(Arc::clone(&state.device), state.geometry.clone(), 0, None);
-        let (journal, glocks) =
-            (JournalWriter::new(Arc::clone(&uncached)), GlockManager::new(Arc::clone(&uncached)));
+        let journal = JournalWriter::new(Arc::clone(&uncached));
+        let glocks = GlockManager::new(Arc::clone(&uncached));
         let files = find_system_files(
             &Runner::new(&uncached, &journal, &glocks, None, RequestContext::default()),
             master,
@@ -108,7 +109,8 @@ fn find_system_files(runner: &Runner<'_>, master: u64) -> Result<SystemFiles, Op
         })?;
         // `gfs2_jadd` was interrupted, so this journal has never been used.
         let Some(files) = files else { break };
-        let (statfs_change, quota_change) = (files.0.inum.addr.get(), files.1.inum.addr.get());
+        let statfs_change = files.0.inum.addr.get();
+        let quota_change = files.1.inum.addr.get();
         nodes.push(NodeFiles { journal, statfs_change, quota_change });
     }
     let find = |name: &str| runner.run(|tx| Directory::new(tx, master).system_file(name));

@@ -74,7 +74,8 @@ impl FileRequest<'_> {
 
     pub(super) fn read_locked(&self, ino: u64, offset: u64, into: &mut [u8]) -> Result<ReadExtent, Error> {
         let mut rest = into;
-        let (mut done, mut holes) = (0, Vec::new());
+        let mut done = 0;
+        let mut holes = Vec::new();
         for segment in self.runner.run(|tx| FileData::new(tx, ino).plan_read(offset, rest.len()))? {
             let len = match &segment {
                 ReadSegment::Bytes(bytes) => bytes.len(),
@@ -89,7 +90,8 @@ impl FileRequest<'_> {
                     holes.push(offset + done as u64..offset + (done + len) as u64);
                 }
             }
-            (rest, done) = (more, done + len);
+            rest = more;
+            done += len;
         }
         Ok(ReadExtent { len: done, holes })
     }

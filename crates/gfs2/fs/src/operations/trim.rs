@@ -30,7 +30,8 @@ impl FileRequest<'_> {
             return Err(Error::Refused(Errno::INVAL));
         }
         let blocks_max = u32::try_from(min_bytes.max(TRIM_BYTES_MAX) >> shift).unwrap_or(u32::MAX);
-        let (mut trimmed, groups) = (0, self.state.core()?.rgrps.len());
+        let mut trimmed = 0;
+        let groups = self.state.core()?.rgrps.len();
         for group in 0..groups {
             let mut from = range.start.div_ceil(1 << shift);
             loop {
@@ -40,7 +41,8 @@ impl FileRequest<'_> {
                     else {
                         return Ok(None);
                     };
-                    let (start, len) = (free.start << shift, (free.end - free.start) << shift);
+                    let start = free.start << shift;
+                    let len = (free.end - free.start) << shift;
                     if len < min_bytes {
                         return Ok(Some((free.end, 0)));
                     }
@@ -50,7 +52,8 @@ impl FileRequest<'_> {
                     Ok(Some((free.end, len)))
                 })?;
                 let Some((end, len)) = discarded else { break };
-                (from, trimmed) = (end, trimmed + len);
+                from = end;
+                trimmed += len;
             }
         }
         Ok(trimmed)

@@ -73,7 +73,8 @@ impl Quotas {
     /// Adopts the block addresses of this node's `quota_change` file, and the index of each used record.
     pub(super) fn load_changes(&mut self, blocks: Vec<u64>, records: FxHashMap<QuotaId, u32>) {
         self.next_record = records.values().max().map_or(0, |last| last + 1);
-        (self.blocks, self.records) = (blocks, records);
+        self.blocks = blocks;
+        self.records = records;
     }
 
     /// The IDs that have a record in this node's `quota_change` file.
@@ -125,7 +126,8 @@ impl Quotas {
     /// Schedules an immediate sync if the limit would be reached had every node allocated as much as this one
     /// (`need_sync`).
     pub(super) fn check_need_sync(&mut self, id: QuotaId, shared: &Quota, change: i64) {
-        let (limit, value) = (i64::try_from(shared.limit.get()).unwrap_or(i64::MAX), shared.value.get());
+        let limit = i64::try_from(shared.limit.get()).unwrap_or(i64::MAX);
+        let value = shared.value.get();
         let by_all = change.saturating_mul(self.journals).saturating_add(value);
         if limit > 0 && change > 0 && value < limit && by_all >= limit {
             self.needs_sync.push(id);

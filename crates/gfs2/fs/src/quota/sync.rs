@@ -50,7 +50,8 @@ impl<'a> QuotaManager<'a> {
     /// Changes the quota mode, loading this node's `quota_change` file if accounting was off.
     pub fn set_mode(&self, mode: QuotaMode) -> Result<(), Error> {
         let core = self.state.core()?;
-        let (were_counted, file) = (core.quotas.mode() != QuotaMode::Off, core.system_inodes.quota_change);
+        let were_counted = core.quotas.mode() != QuotaMode::Off;
+        let file = core.system_inodes.quota_change;
         drop(core);
         if mode != QuotaMode::Off && !were_counted {
             self.read_quota_changes(file)?;
@@ -108,7 +109,8 @@ impl<'a> QuotaManager<'a> {
     pub fn set_limits(&self, id: QuotaId, limit: u64, warn: u64) -> Result<(), Error> {
         self.runner.run(|tx| {
             let mut quota = QuotaRecords::new(tx).read_shared_quota(id)?;
-            (quota.limit, quota.warn) = (U64::new(limit), U64::new(warn));
+            quota.limit = U64::new(limit);
+            quota.warn = U64::new(warn);
             QuotaRecords::new(tx).write_shared_quota(id, &quota)
         })
     }
@@ -132,7 +134,8 @@ impl<'a> QuotaManager<'a> {
         let size = size_of::<Quota>() as u64;
         let mut ids = self.state.core()?.quotas.tracked_ids();
         let seek = |from, wanted| self.runner.run(|tx| FileData::new(tx, file).seek(from, wanted));
-        let (mut at, end) = (0, self.runner.run(|tx| Inode::new(tx, file).attributes())?.size);
+        let mut at = 0;
+        let end = self.runner.run(|tx| Inode::new(tx, file).attributes())?.size;
         while at < end {
             let Ok(data) = seek(at, Seek::Data) else { break };
             let hole = seek(data, Seek::Hole)?;

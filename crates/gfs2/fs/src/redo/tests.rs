@@ -11,7 +11,8 @@ use crate::transaction::cache::BufferState;
 use crate::transaction::data_write::{DataWrite, WriteSource};
 
 fn begin(redo: &mut RedoLog, byte: u8) {
-    let (before, mut after) = ([0; 512], [0; 512]);
+    let before = [0; 512];
+    let mut after = [0; 512];
     after[40] = byte;
     redo.begin();
     redo.change(7, BufferState::Metadata, Some(&before), &after);
@@ -113,7 +114,8 @@ fn a_torn_record_is_ignored() {
 
 #[test]
 fn a_request_keeps_its_slot_until_it_ends() {
-    let (mut redo, slots) = (RedoLog::new().unwrap(), RequestSlots::default());
+    let mut redo = RedoLog::new().unwrap();
+    let slots = RequestSlots::default();
     let unanswered = slots.tag(1);
     let mut record = |tag: &super::RedoTag<'_>| {
         begin(&mut redo, 1);

@@ -85,7 +85,8 @@ impl<'t, 'c> Allocator<'t, 'c> {
     /// Applies `change` to a resource group's header and updates its checksum.
     fn change_group(&mut self, group: usize, change: impl FnOnce(&mut RgrpHeader)) -> Attempt<()> {
         let groups = &self.tx.core.rgrps;
-        let (addr, next) = (groups.index(group).addr.get(), (group + 1) % groups.len());
+        let addr = groups.index(group).addr.get();
+        let next = (group + 1) % groups.len();
         let next = groups.index(next).addr.get();
         let block = self.tx.modify(addr, BlockKind::ResourceGroup)?;
         let (header, _) = RgrpHeader::mut_from_prefix(block).expect("the block is validated");

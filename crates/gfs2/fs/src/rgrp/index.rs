@@ -42,7 +42,8 @@ impl ResourceGroups {
     pub(super) fn load(&mut self, mut index: Vec<RindexEntry>) {
         index.sort_unstable_by_key(|entry| entry.addr.get());
         let group = |index| ResourceGroup { index, longest_free_run: u32::MAX, is_scanned: false };
-        (self.all, self.is_loaded) = (index.into_iter().map(group).collect(), true);
+        self.all = index.into_iter().map(group).collect();
+        self.is_loaded = true;
     }
 
     /// Makes the allocator prefer every `journals`th resource group, starting at `jid`, so that nodes rarely

@@ -69,7 +69,8 @@ impl Allocator<'_, '_> {
             let (addr, kind, bytes, first) = self.locate_bits(group, at);
             let data = self.tx.block(addr, kind)?;
             let committed = self.tx.committed_bitmap(addr).unwrap_or_else(|| data.clone());
-            let (bitmap, committed) = (&data[bytes.clone()], &committed[bytes]);
+            let bitmap = &data[bytes.clone()];
+            let committed = &committed[bytes];
             let pairs = (bitmap.len() as u32 * BLOCKS_PER_BYTE).min(first + (range.end - at) as u32);
             let is_free = |pair| {
                 resource_group::state(bitmap, pair) == BlockState::Free

@@ -78,7 +78,8 @@ impl Statfs {
                 &StatfsChange { total: new.into(), free: new.into(), dinodes: I64::ZERO },
             );
         }
-        (self.master, self.local) = (total, StatfsChange::default());
+        self.master = total;
+        self.local = StatfsChange::default();
         total
     }
 

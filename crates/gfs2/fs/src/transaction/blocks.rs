@@ -143,7 +143,8 @@ impl Transaction<'_> {
             if state == BufferState::Metadata {
                 let (header, _) =
                     MetaHeader::mut_from_prefix(data).expect("a block is longer than its header");
-                (header.jid, header.pad) = (U32::new(log.jid()), U64::ZERO);
+                header.jid = U32::new(log.jid());
+                header.pad = U64::ZERO;
             }
         }
         Ok(data)

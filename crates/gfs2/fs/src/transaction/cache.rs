@@ -243,7 +243,9 @@ impl BufferCache {
     }
 
     pub fn check_invariants(&self) {
-        if let Some(by_glock) = self.by_glock.as_ref().filter(|_| checks_all(self.buffers.len())) {
+        if let Some(by_glock) = self.by_glock.as_ref()
+            && checks_all(self.buffers.len())
+        {
             self.buffers.keys().for_each(|addr| self.check_indexed(*addr));
             let indexed = by_glock.values().map(FxHashSet::len).sum::<usize>();
             assert_eq!(indexed, self.buffers.len(), "a glock lists a block that is not cached");

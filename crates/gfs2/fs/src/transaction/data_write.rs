@@ -47,7 +47,8 @@ impl DataWrite {
 
 impl WriteSource {
     pub fn slice(&self, part: Range<u64>) -> Self {
-        let (start, end) = (part.start as usize, part.end as usize);
+        let start = part.start as usize;
+        let end = part.end as usize;
         match self {
             Self::Bytes(bytes) => Self::Bytes(bytes[start..end].to_vec()),
             Self::Zeroes(_) => Self::Zeroes(part.end - part.start),

@@ -65,9 +65,11 @@ impl DirtyData {
         let mut dirty: Vec<u64> = self.blocks.range(touched.clone()).map(|(addr, _)| *addr).collect();
         dirty.extend(new_blocks.iter().filter(|addr| touched.contains(addr)));
         dirty.sort_unstable();
-        let (mut parts, mut at) = (Vec::new(), bytes.start);
+        let mut parts = Vec::new();
+        let mut at = bytes.start;
         for addr in dirty {
-            let (start, end) = (at.max(addr * size), bytes.end.min((addr + 1) * size));
+            let start = at.max(addr * size);
+            let end = bytes.end.min((addr + 1) * size);
             parts.extend([(at..start, false), (start..end, true)]);
             at = end;
         }
@@ -117,7 +119,8 @@ impl DirtyData {
     /// The segments from which a byte range of the device is read.
     pub(super) fn plan_read(&self, bytes: Range<u64>) -> impl Iterator<Item = ReadSegment> {
         self.divide(bytes, &[]).into_iter().map(|(part, _)| {
-            let (within, len) = (part.start as usize % self.size.bytes(), (part.end - part.start) as usize);
+            let within = part.start as usize % self.size.bytes();
+            let len = (part.end - part.start) as usize;
             match self.blocks.get(&(part.start >> self.size.shift())) {
                 Some((block, _)) => ReadSegment::Bytes(block[within..][..len].to_vec()),
                 None => ReadSegment::Disk { offset: part.start, len },
@@ -127,7 +130,8 @@ impl DirtyData {
 
     /// Returns the blocks that must be written before the running transaction is logged, sorted by address.
     pub(super) fn begin_commit(&mut self) -> Vec<(u64, Block)> {
-        (self.running, self.runs) = (0, 0);
+        self.running = 0;
+        self.runs = 0;
         self.blocks.iter().map(|(addr, (block, _))| (*addr, Arc::clone(block))).collect()
     }
 

@@ -108,8 +108,10 @@ impl<'a> Runner<'a> {
         mut operation: impl FnMut(&mut Transaction<'_>) -> Attempt<T>,
     ) -> Result<T, Error> {
         let mut times_full: u32 = 0;
-        let (mut short_since, mut final_errors) = (None, Vec::new());
-        let (mut required, mut holders) = (RequiredGlocks::new(), None);
+        let mut short_since = None;
+        let mut final_errors = Vec::new();
+        let mut required = RequiredGlocks::new();
+        let mut holders = None;
         loop {
             let mut core = self.state.core()?;
             let is_first = core.log.as_ref().is_some_and(|log| !log.is_dirty());
@@ -117,7 +119,8 @@ impl<'a> Runner<'a> {
                 Ok(Completed { value, writes, overwritten, record }) => {
                     self.glocks.hold_for_reply(&mut core);
                     let generation = core.log.as_ref().map_or(0, Log::generation);
-                    let (is_due, is_overdue) = (core.is_due(), core.is_overdue());
+                    let is_due = core.is_due();
+                    let is_overdue = core.is_overdue();
                     let quotas_to_sync = core.quotas.complete();
                     if !writes.is_empty() {
                         // Register the writes under the mutex, before another thread can commit the
@@ -233,7 +236,8 @@ impl<'a> Runner<'a> {
         }
         let runs: Vec<_> = blocks.chunk_by(|one, next| next - one <= READ_GAP_BLOCKS_MAX).collect();
         let byte_range = |run: &[u64]| {
-            let (first, blocks) = (run[0], run[run.len() - 1] - run[0] + 1);
+            let first = run[0];
+            let blocks = run[run.len() - 1] - run[0] + 1;
             (first << size.shift(), blocks << size.shift())
         };
         if runs.len() > 1 {

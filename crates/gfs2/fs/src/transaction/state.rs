@@ -148,7 +148,8 @@ impl Core {
     /// Stores the addresses of this node's system files and its statfs counters during a mount. Pins the
     /// `statfs_change` block in the cache, because commits update it.
     pub fn load_system_files(&mut self, inodes: SystemInodes, statfs: Statfs) {
-        (self.system_inodes, self.statfs) = (inodes, statfs);
+        self.system_inodes = inodes;
+        self.statfs = statfs;
         self.cache.pin(inodes.statfs_change);
     }
 
@@ -237,7 +238,9 @@ impl Core {
                 "the statfs_change block is pinned in the cache"
             );
         }
-        let (cache, log, glocks) = (&mut self.cache, self.log.as_mut()?, self.glocks.as_ref());
+        let cache = &mut self.cache;
+        let log = self.log.as_mut()?;
+        let glocks = self.glocks.as_ref();
         Some(log.begin_commit(&self.geometry, self.dirty_data.begin_commit(), |addr| {
             let buffer = cache.get(addr).expect("dirty blocks are not evicted");
             debug_assert!(

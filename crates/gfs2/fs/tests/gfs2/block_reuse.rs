@@ -59,7 +59,8 @@ fn remove(fs: &FileSystem, name: &[u8]) {
 
 #[track_caller]
 fn assert_survives_a_power_failure(disk: &Disk, name: &[u8], content: &[u8]) {
-    let (fs, mut bytes) = (mount(disk.fork()), vec![0; content.len()]);
+    let fs = mount(disk.fork());
+    let mut bytes = vec![0; content.len()];
     fs.request().read(fs.request().lookup(fs.root().unwrap(), name).unwrap().ino, 0, &mut bytes).unwrap();
     assert!(bytes == content, "the file starts with {:?}", &bytes[..4]);
 }
@@ -81,7 +82,8 @@ fn a_revoke_does_not_cancel_the_next_use_of_its_block() {
 
 #[test]
 fn a_block_that_a_commit_in_progress_allocates_is_not_reused() {
-    let (disk, hook) = (Disk::image("nolock-fresh"), Hook::default());
+    let disk = Disk::image("nolock-fresh");
+    let hook = Hook::default();
     let fs = Arc::new(mount(HookedDisk(disk.clone(), hook.clone())));
     create(&fs, b"first", &[1; 10_000]);
     let concurrent = fs.clone();
@@ -99,7 +101,8 @@ fn a_block_that_a_commit_in_progress_allocates_is_not_reused() {
 fn an_allocation_waits_for_the_commit_that_frees_its_blocks() {
     let hook = Hook::default();
     let fs = mount(HookedDisk(Disk::image("nolock-fresh"), hook.clone()));
-    let (old, new) = (create(&fs, b"old", b""), create(&fs, b"new", b""));
+    let old = create(&fs, b"old", b"");
+    let new = create(&fs, b"new", b"");
     fs.request().allocate(old, 0..(fs.statfs().unwrap().free - 100) * 4096, false).unwrap();
     fs.journal().sync().unwrap();
     remove(&fs, b"old");

@@ -183,7 +183,8 @@ fn check(crashed: &Disk, states: &[(usize, Content)], point: usize, operations: 
 }
 
 fn fail_at_every_point(operations: &[&str]) {
-    let (prepared, mut rng) = (prepared(), Rng::with_seed(1));
+    let prepared = prepared();
+    let mut rng = Rng::with_seed(1);
     operations.iter().for_each(|what| run(&prepared, &[what], &mut rng, true));
 }
 
@@ -199,7 +200,8 @@ fn the_power_fails_while_content_changes() {
 
 #[test]
 fn the_power_fails_during_growth() {
-    let (prepared, mut rng) = (prepared().enlarged(40 << 20), Rng::with_seed(3));
+    let prepared = prepared().enlarged(40 << 20);
+    let mut rng = Rng::with_seed(3);
     run(&prepared, &["grow"], &mut rng, true);
 }
 
@@ -210,7 +212,8 @@ fn the_power_fails_while_a_journal_is_added() {
 
 #[test]
 fn the_power_fails_in_every_pair_of_operations() {
-    let (prepared, mut rng) = (prepared(), Rng::with_seed(2));
+    let prepared = prepared();
+    let mut rng = Rng::with_seed(2);
     let all = || NAMESPACE_OPERATIONS.into_iter().chain(DATA_OPERATIONS);
     for first in all() {
         for second in all() {

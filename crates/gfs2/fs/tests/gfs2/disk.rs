@@ -97,11 +97,13 @@ impl Disk {
 impl Changes {
     fn write(&mut self, base: &[u8], mut from: &[u8], mut offset: usize) {
         while !from.is_empty() {
-            let (number, within) = (offset / PAGE, offset % PAGE);
+            let number = offset / PAGE;
+            let within = offset % PAGE;
             let len = (PAGE - within).min(from.len());
             let page = self.pages.entry(number).or_insert_with(|| base[number * PAGE..][..PAGE].into());
             page[within..within + len].copy_from_slice(&from[..len]);
-            (from, offset) = (&from[len..], offset + len);
+            from = &from[len..];
+            offset += len;
         }
     }
 }
@@ -129,10 +131,12 @@ impl Device for Disk {
             .ok_or(io::ErrorKind::UnexpectedEof)?;
         into.copy_from_slice(from);
         let changes = self.changes();
-        let (begin, end) = (offset as usize, offset as usize + into.len());
+        let begin = offset as usize;
+        let end = offset as usize + into.len();
         for number in begin / PAGE..end.div_ceil(PAGE) {
             if let Some(page) = changes.pages.get(&number) {
-                let (from, to) = (begin.max(number * PAGE), end.min((number + 1) * PAGE));
+                let from = begin.max(number * PAGE);
+                let to = end.min((number + 1) * PAGE);
                 into[from - begin..to - begin]
                     .copy_from_slice(&page[from - number * PAGE..to - number * PAGE]);
             }

@@ -100,7 +100,8 @@ fn a_lost_overwrite_is_charged_to_its_file() {
 
 #[test]
 fn the_next_daemon_knows_of_a_lost_overwrite() {
-    let (disk, is_broken) = (Disk::image("dlm-fresh"), Arc::new(AtomicBool::new(false)));
+    let disk = Disk::image("dlm-fresh");
+    let is_broken = Arc::new(AtomicBool::new(false));
     let redo = RedoLog::new().unwrap();
     let start = || {
         let device = Box::new(FailingDisk(disk.clone(), Failing::Flushes, Arc::clone(&is_broken)));

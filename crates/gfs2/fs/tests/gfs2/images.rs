@@ -24,7 +24,8 @@ fn compare(found: &[String], expected: &[String]) {
         let other: std::collections::HashSet<_> = other.iter().collect();
         one.iter().filter(|line| !other.contains(line)).take(10).cloned().collect::<Vec<_>>()
     };
-    let (more, missing) = (only(found, expected), only(expected, found));
+    let more = only(found, expected);
+    let missing = only(expected, found);
     assert!(
         more.is_empty() && missing.is_empty(),
         "found:\n{}\nexpected:\n{}",

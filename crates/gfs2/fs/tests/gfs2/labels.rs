@@ -65,7 +65,8 @@ fn an_inode_in_an_unlabelled_directory_takes_no_further_block() {
 
 #[test]
 fn no_power_cut_leaves_an_inode_without_its_label() {
-    let (disk, after_cut) = (labelled(), labelled());
+    let disk = labelled();
+    let after_cut = labelled();
     let fs = mount(&disk, None);
     create(&fs, "file", FileType::Regular, None);
     fs.journal().sync().unwrap();
@@ -79,7 +80,8 @@ fn no_power_cut_leaves_an_inode_without_its_label() {
 
 #[test]
 fn an_uncommitted_label_survives_a_restart_of_the_worker() {
-    let (disk, redo) = (labelled(), RedoLog::new().unwrap());
+    let disk = labelled();
+    let redo = RedoLog::new().unwrap();
     let memory = redo.as_fd().try_clone_to_owned().unwrap();
     let fs = mount(&disk, Some(redo));
     create(&fs, ".ssh", FileType::Directory, Some(SSH));

@@ -82,8 +82,10 @@ fn line(fs: &FileSystem, path: &[u8], inode: &Attributes) -> String {
     };
     let mtime = (inode.mtime.s * 1_000_000_000 + i64::from(inode.mtime.ns)) as f64 / 1e9;
     let permissions = inode.mode & 0o7777;
-    let (owner, blocks) = (format!("{}:{}", inode.uid, inode.gid), inode.blocks * 8);
-    let (path, xattrs) = (escape(path), xattrs(fs, inode.ino));
+    let owner = format!("{}:{}", inode.uid, inode.gid);
+    let blocks = inode.blocks * 8;
+    let path = escape(path);
+    let xattrs = xattrs(fs, inode.ino);
     format!(
         "{path}\t{kind}\t{permissions:04o}\t{owner}\t{}\t{}\t{blocks}\t{mtime:.9}\t{value}\t{xattrs}",
         inode.nlink, inode.size

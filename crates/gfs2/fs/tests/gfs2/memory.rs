@@ -10,10 +10,11 @@ use crate::disk::{Disk, Event};
 #[test]
 fn a_small_limit_commits_before_a_quarter_of_the_journal_is_full() {
     let committed = |memory_bytes: u64| {
-        let (disk, options) =
-            (Disk::image("dlm-fresh"), Options { memory_bytes, is_nolock: true, ..Options::default() });
+        let disk = Disk::image("dlm-fresh");
+        let options = Options { memory_bytes, is_nolock: true, ..Options::default() };
         let fs = FileSystem::open(Box::new(disk.clone()), &options).unwrap();
-        let (root, mode) = (fs.root().unwrap(), FileType::Regular as u32 | 0o644);
+        let root = fs.root().unwrap();
+        let mode = FileType::Regular as u32 | 0o644;
         let new = NewInode { mode, ..NewInode::default() };
         (0..400).for_each(|name| _ = fs.request().create(root, name.to_string().as_bytes(), &new).unwrap());
         let after_power_cut = FileSystem::open(Box::new(disk.fork()), &options).unwrap();
@@ -29,7 +30,8 @@ fn a_large_redo_log_survives_a_crash_during_its_replay() {
         let options = Options { memory_bytes, is_nolock: true, ..Options::default() };
         FileSystem::open_with_redo(Box::new(disk.clone()), &options, Some(redo)).unwrap().0
     };
-    let (disk, redo) = (Disk::image("dlm-fresh"), RedoLog::new().unwrap());
+    let disk = Disk::image("dlm-fresh");
+    let redo = RedoLog::new().unwrap();
     let records = File::from(redo.as_fd().try_clone_to_owned().unwrap());
     let copy_of_redo = || {
         let mut copy = tempfile::tempfile().unwrap();

@@ -162,7 +162,8 @@ impl Model {
 
     fn link(&mut self, fs: &FileSystem, rng: &mut Rng) -> Step {
         let Some(ino) = self.any_file(rng) else { return ("link", Ok(())) };
-        let (dir, name) = (*rng.choice(self.directories().iter()).expect("the root"), Self::new_name(rng));
+        let dir = *rng.choice(self.directories().iter()).expect("the root");
+        let name = Self::new_name(rng);
         let result = fs.request().link(ino, dir, &name);
         if result.is_ok() {
             self.names(dir).insert(name, ino);

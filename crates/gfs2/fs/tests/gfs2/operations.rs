@@ -81,7 +81,9 @@ fn a_large_directory_is_listed_while_it_changes() {
     for number in 0..FILES {
         fs.request().link(file_ino, dir, &name(number)).unwrap();
     }
-    let (mut seen, mut from, mut step) = (Vec::new(), 0, 0);
+    let mut seen = Vec::new();
+    let mut from = 0;
+    let mut step = 0;
     loop {
         let entries = fs.request().list(dir, from, 1000).unwrap();
         let Some(last) = entries.last() else { break };
@@ -108,7 +110,8 @@ fn run_on(image: &Path, seed: u64, steps: usize) {
     let open =
         || FileSystem::open(Box::new(FileDevice::open(image, true).unwrap()), &Options::default()).unwrap();
     let mut fs = open();
-    let (mut rng, mut model) = (Rng::with_seed(seed), Model::new(&fs));
+    let mut rng = Rng::with_seed(seed);
+    let mut model = Model::new(&fs);
     let mut counts = std::collections::BTreeMap::new();
     for step in 0..steps {
         if step % 500 == 499 {
@@ -314,7 +317,8 @@ fn restart_daemons(options: &Options, lives: u64) {
     };
     let restart = || open(RedoLog::inherit(memory.try_clone().unwrap()).unwrap());
     let (mut fs, _) = open(redo);
-    let (mut rng, mut model) = (Rng::with_seed(1), Model::new(&fs));
+    let mut rng = Rng::with_seed(1);
+    let mut model = Model::new(&fs);
     for life in 1..lives {
         for _ in 0..rng.usize(0..80) {
             let (what, result) = model.step(&fs, &mut rng);

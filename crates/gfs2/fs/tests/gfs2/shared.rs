@@ -117,7 +117,8 @@ fn close_and_fsck(disk: &Disk, nodes: impl IntoIterator<Item = Node>) {
 }
 
 fn changes_are_visible_on_the_other_node(has_kernel_peers: bool) {
-    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(has_kernel_peers);
+    let disk = Disk::image("dlm-fresh");
     let [first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let file = first.make(first.root, "file", FileType::Regular).unwrap();
     assert_eq!(second.fs.request().lookup(second.root, b"file").unwrap(), file);
@@ -143,7 +144,8 @@ fn changes_are_visible_on_the_other_node(has_kernel_peers: bool) {
 
 fn nodes_work_side_by_side(has_kernel_peers: bool) {
     const LINES: usize = 200;
-    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(has_kernel_peers);
+    let disk = Disk::image("dlm-fresh");
     let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let log = nodes[0].make(nodes[0].root, "log", FileType::Regular).unwrap().ino;
     std::thread::scope(|scope| {
@@ -200,13 +202,16 @@ fn a_failed_node_is_recovered(has_kernel_peers: bool) {
     const TURNS: usize = 12;
     let fresh = Disk::image("dlm-fresh");
     let writes_of = |writes: i64| {
-        let (manager, disk) = (LockManager::new(has_kernel_peers), fresh.fork());
+        let manager = LockManager::new(has_kernel_peers);
+        let disk = fresh.fork();
         let first = Node::mount(&manager, &disk, 1);
         let path = Arc::new(DiskPath { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
         let second = Node::try_mount(&manager, Box::new(FailingDevice(Arc::clone(&path))), 2).unwrap();
         path.writes_left.store(writes, Relaxed);
         let synced = std::thread::scope(|scope| {
-            let (manager, first, path) = (&manager, &first, &path);
+            let manager = &manager;
+            let first = &first;
+            let path = &path;
             let watched = scope.spawn(move || {
                 while !path.has_failed() {
                     std::thread::sleep(Duration::from_micros(100));
@@ -276,7 +281,8 @@ fn a_failed_node_is_recovered(has_kernel_peers: bool) {
 /// Beside kernel nodes, no node keeps the `statfs` glock.
 #[test]
 fn recovery_takes_over_a_glock_that_a_local_thread_waits_for() {
-    let (manager, disk) = (LockManager::new(false), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(false);
+    let disk = Disk::image("dlm-fresh");
     let [first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     second.make(second.root, "file", FileType::Regular).unwrap();
     second.fs.exchange_statfs().and_then(|()| second.fs.journal().sync()).unwrap();
@@ -294,7 +300,8 @@ fn recovery_takes_over_a_glock_that_a_local_thread_waits_for() {
 
 /// Node 3, which last wrote the `statfs` file, fails while node 1 recovers node 2.
 fn another_node_fails_during_recovery(has_kernel_peers: bool) {
-    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(has_kernel_peers);
+    let disk = Disk::image("dlm-fresh");
     let first = Node::mount(&manager, &disk, 1);
     while first.fs.growth().add_journal(8, 1, 0).unwrap() < 3 {}
     let dying = [2, 3].map(|node| Node::mount(&manager, &disk, node));
@@ -316,14 +323,16 @@ fn another_node_fails_during_recovery(has_kernel_peers: bool) {
 /// after each write of that recovery.
 fn an_interrupted_recovery_is_completed_by_another_node(has_kernel_peers: bool) {
     let ready = {
-        let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
+        let manager = LockManager::new(has_kernel_peers);
+        let disk = Disk::image("dlm-fresh");
         let node = Node::mount(&manager, &disk, 1);
         while node.fs.growth().add_journal(8, 1, 0).unwrap() < 4 {}
         node.fs.close().unwrap();
         disk
     };
     for writes in 0.. {
-        let (manager, disk) = (LockManager::new(has_kernel_peers), ready.fork());
+        let manager = LockManager::new(has_kernel_peers);
+        let disk = ready.fork();
         let path = Arc::new(DiskPath { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
         let first = Node::try_mount(&manager, Box::new(FailingDevice(Arc::clone(&path))), 1).unwrap();
         let [second, third, fourth] = [2, 3, 4].map(|node| Node::mount(&manager, &disk, node));
@@ -355,7 +364,8 @@ fn an_interrupted_recovery_is_completed_by_another_node(has_kernel_peers: bool) 
 /// One node grows the file system while both write; the other can then use the new space.
 fn all_nodes_use_the_space_after_growth(has_kernel_peers: bool) {
     const MIB: usize = 30;
-    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh").enlarged(100 << 20));
+    let manager = LockManager::new(has_kernel_peers);
+    let disk = Disk::image("dlm-fresh").enlarged(100 << 20);
     let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let before = nodes[0].fs.statfs().unwrap();
     std::thread::scope(|scope| {
@@ -392,7 +402,8 @@ fn all_nodes_use_the_space_after_growth(has_kernel_peers: bool) {
 
 /// A node mounts with a newly added journal and fails; a node that mounted earlier must recover it.
 fn a_further_node_gets_a_new_journal(has_kernel_peers: bool) {
-    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(has_kernel_peers);
+    let disk = Disk::image("dlm-fresh");
     let mut nodes = Vec::new();
     let journals = loop {
         match Node::try_mount(&manager, Box::new(disk.clone()), nodes.len() as u32 + 1) {
@@ -421,7 +432,8 @@ fn a_further_node_gets_a_new_journal(has_kernel_peers: bool) {
 fn a_limit_holds_on_all_nodes(has_kernel_peers: bool) {
     const USER: u32 = 4711;
     const LIMIT: u64 = 400;
-    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(has_kernel_peers);
+    let disk = Disk::image("dlm-fresh");
     let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let id = QuotaId::User(USER);
     nodes[0].fs.quotas().set_limits(id, LIMIT, 0).unwrap();
@@ -459,7 +471,8 @@ fn a_limit_holds_on_all_nodes(has_kernel_peers: bool) {
 
 /// While one node has frozen the file system, no node writes to the disk, and all can read.
 fn a_freeze_applies_to_all_nodes(has_kernel_peers: bool) {
-    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(has_kernel_peers);
+    let disk = Disk::image("dlm-fresh");
     let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -474,7 +487,8 @@ fn a_freeze_applies_to_all_nodes(has_kernel_peers: bool) {
                     }
                     node.fs.request().append(log, b"once more").unwrap();
                     let name = |turn: usize| format!("{number}-{}", turn % 2).into_bytes();
-                    let (from, to) = (name(turn), name(turn + 1));
+                    let from = name(turn);
+                    let to = name(turn + 1);
                     node.fs
                         .request()
                         .rename(
@@ -510,7 +524,8 @@ fn a_freeze_applies_to_all_nodes(has_kernel_peers: bool) {
 }
 
 fn totals_survive_a_recovery_that_finds_nothing_to_replay(has_kernel_peers: bool) {
-    let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(has_kernel_peers);
+    let disk = Disk::image("dlm-fresh");
     let node = Node::mount(&manager, &disk, 1);
     let _idle = Node::mount(&manager, &disk, 2);
     node.make(node.root, "file", FileType::Regular).unwrap();

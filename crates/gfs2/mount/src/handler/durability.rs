@@ -42,8 +42,8 @@ impl Handler {
     /// Fails if the disk has lost an overwrite of the file, and this open file has yet to learn that.
     fn check_file(&self, ino: u64, handle: u64) -> Result<(), Error> {
         let Some(failure) = self.fs.journal().last_write_failure(Some(ino)) else { return Ok(()) };
-        let (since, now) =
-            (handle & !(OPENED_APPEND_ONLY | BYPASSES_CACHE), self.next_file_handle.load(Relaxed));
+        let since = handle & !(OPENED_APPEND_ONLY | BYPASSES_CACHE);
+        let now = self.next_file_handle.load(Relaxed);
         self.report(
             Some(ino),
             failure,

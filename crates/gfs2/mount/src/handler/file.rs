@@ -55,7 +55,8 @@ impl Handler {
         flags: u32,
         caller: Caller,
     ) -> Result<OpenOut, Errno> {
-        let (ino, access) = (inode.ino, access_mode(flags));
+        let ino = inode.ino;
+        let access = access_mode(flags);
         let is_direct = flags as i32 & libc::O_DIRECT != 0;
         let mark = if inode.flags.contains(Flags::APPEND_ONLY) { OPENED_APPEND_ONLY } else { 0 };
         let open_file = self.next_file_handle.fetch_add(1, Relaxed) | mark;
@@ -139,7 +140,8 @@ impl Handler {
     }
 
     pub(super) fn read(&self, call: Call, read: ReadIn) {
-        let (ino, caller) = (self.ino(call.request().node), Caller::of(&call.request()));
+        let ino = self.ino(call.request().node);
+        let caller = Caller::of(&call.request());
         // Direct reads carry a lock owner; reads that fill the page cache do not.
         let fills_cache = read.read_flags & READ_LOCKOWNER == 0;
         if fills_cache && self.can_drop_written_pages() {

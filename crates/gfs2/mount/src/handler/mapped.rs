@@ -105,7 +105,8 @@ impl Handler {
 
     /// Removes the bytes of a refused write from the page cache, where readers would still find them.
     pub(super) fn discard_pages(&self, ino: u64, offset: u64, len: u32) {
-        let (notifier, node) = (self.notifier.clone(), self.node_id(ino));
+        let notifier = self.notifier.clone();
+        let node = self.node_id(ino);
         // The write has failed already.
         let _ = notify_within(DISCARD_TIMEOUT, move || {
             notifier.invalidate_inode(node, offset as i64, len.into())
@@ -120,7 +121,8 @@ impl Handler {
         }
         let size = files.attributes(ino).map_err(errno_of)?.size;
         if self.mappings.raise_size(ino, size) {
-            let (notifier, node) = (self.notifier.clone(), self.node_id(ino));
+            let notifier = self.notifier.clone();
+            let node = self.node_id(ino);
             notify_within(EXTEND_TIMEOUT, move || notifier.extend(node, size))
                 .inspect_err(|_| self.mappings.forget_size(ino))?;
         }
@@ -230,7 +232,8 @@ impl Handler {
     }
 
     fn write_back_file(&self, ino: u64, timeout: Duration) -> bool {
-        let (notifier, node) = (self.notifier.clone(), self.node_id(ino));
+        let notifier = self.notifier.clone();
+        let node = self.node_id(ino);
         !self.mappings.is_mappable(ino)
             || notify_within(timeout, move || notifier.invalidate_inode(node, 0, 0).is_ok()) == Ok(Some(true))
     }
@@ -240,7 +243,8 @@ impl Handler {
         if files.is_empty() {
             return true;
         }
-        let (notifier, mappings) = (self.notifier.clone(), Arc::clone(&self.mappings));
+        let notifier = self.notifier.clone();
+        let mappings = Arc::clone(&self.mappings);
         let invalidate = move || {
             for file in files {
                 for range in &file.ranges {

@@ -61,7 +61,8 @@ impl Handler {
         name: &[u8],
         new: &NewInode<'_>,
     ) -> Result<Attributes, Error> {
-        let (dir, mut label) = (self.ino(request.node), None);
+        let dir = self.ino(request.node);
+        let mut label = None;
         if let Some((policy, kind)) = self.policy.as_ref().zip(FileType::from_mode(new.mode))
             && let Some(directory_label) = &files.label_for_create(dir)?
         {

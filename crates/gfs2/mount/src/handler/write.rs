@@ -52,7 +52,8 @@ fn log_lost_store(ino: u64, write: &WriteIn, errno: Errno) {
 impl Handler {
     /// Executes a WRITE on a single-node mount, and returns its offset.
     pub(super) fn write(&self, request: &Request<'_>, write: &WriteIn, bytes: &[u8]) -> Result<u64, Errno> {
-        let (ino, caller) = (self.ino(request.node), Caller::of(request));
+        let ino = self.ino(request.node);
+        let caller = Caller::of(request);
         let files =
             &self.fs.request_with(RequestContext { caller: Some(&caller), ..RequestContext::default() });
         let inode = files.attributes(ino).map_err(errno_of)?;
@@ -118,7 +119,8 @@ impl Handler {
         bytes: &[u8],
         handover: &HandoverTable,
     ) -> Result<u64, Error> {
-        let (ino, number) = (self.ino(request.node), request.unique.number());
+        let ino = self.ino(request.node);
+        let number = request.unique.number();
         let caller = Caller::of(request);
         let context = RequestContext { caller: Some(&caller), ..RequestContext::default() };
         // The checks have their own request, or the exclusive glock would be kept while the write waits for a thaw.

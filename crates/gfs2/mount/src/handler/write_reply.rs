@@ -13,8 +13,11 @@ impl Handler {
     pub(super) fn answer_write(&self, call: Call) {
         let request = call.request();
         let Operation::Write(write, bytes) = request.operation else { return };
-        let (node, ino, number) = (request.node, self.ino(request.node), request.unique.number());
-        let (size, thread) = (write.size, request.pid);
+        let node = request.node;
+        let ino = self.ino(request.node);
+        let number = request.unique.number();
+        let size = write.size;
+        let thread = request.pid;
         let may_leave_stale_pages = || match self.is_shared {
             _ if is_writeback(write) => false,
             true => self.fs.glocks().has_cached_pages(ino),

@@ -37,7 +37,10 @@ pub(super) struct Inherited {
 
 impl Inherited {
     pub fn restore(supervisor: Option<&mut Supervisor>, request: &MountRequest) -> Result<Self, WorkerError> {
-        let (mut session, mut locks, mut redo, mut control_socket) = (None, None, None, None);
+        let mut session = None;
+        let mut locks = None;
+        let mut redo = None;
+        let mut control_socket = None;
         let mut request = request.clone();
         for stored in supervisor.map_or(Ok(Vec::new()), Supervisor::restore).map_err(supervisor_failed)? {
             match stored.name.as_str() {

@@ -100,7 +100,9 @@ impl Printer {
     /// Reads without a buffer, so that the wait for a byte is the only place where it blocks.
     fn read_line(&self) -> Result<Option<String>, Error> {
         const LINE_BYTES_MAX: usize = 80;
-        let (input, mut line, mut byte) = (io::stdin(), Vec::new(), [0]);
+        let input = io::stdin();
+        let mut line = Vec::new();
+        let mut byte = [0];
         while byte != *b"\n" && line.len() < LINE_BYTES_MAX {
             let pause = Timespec::try_from(REDRAW_INTERVAL).ok();
             let is_ready =

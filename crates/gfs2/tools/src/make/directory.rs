@@ -128,7 +128,8 @@ impl<'a> Directory<'a> {
 
     /// Serializes the directory into its blocks, each with its address.
     pub fn blocks(mut self) -> Vec<(u64, Vec<u8>)> {
-        let (addr, block_bytes) = (self.dinode.num.addr.get(), self.geometry.block.bytes());
+        let addr = self.dinode.num.addr.get();
+        let block_bytes = self.geometry.block.bytes();
         let table = match &self.names {
             Entries::Stuffed(names) => return vec![(addr, inode::block(&self.dinode, names, block_bytes))],
             Entries::Hashed(table) => table,

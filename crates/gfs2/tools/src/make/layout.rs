@@ -30,7 +30,8 @@ impl Layout {
     /// # Errors
     /// If the resource groups do not fit on the device.
     pub fn new(wanted: &NewFileSystem, journal_blocks: u64) -> Result<Self, LayoutError> {
-        let (block, stripe) = (wanted.block, wanted.stripe);
+        let block = wanted.block;
+        let stripe = wanted.stripe;
         let superblock = SUPERBLOCK_OFFSET >> block.shift();
         let first = stripe.align(superblock + 1);
         let distance = u32::try_from(stripe.distance(length_for(block, journal_blocks)));
@@ -65,7 +66,8 @@ impl Layout {
     /// Fills `into` with the content of the `rindex` file starting at byte `from`.
     pub fn write_index(&self, from: u64, into: &mut [u8]) {
         const ENTRY_BYTES: u64 = size_of::<RindexEntry>() as u64;
-        let (mut index, mut skipped) = (from / ENTRY_BYTES, (from % ENTRY_BYTES) as usize);
+        let mut index = from / ENTRY_BYTES;
+        let mut skipped = (from % ENTRY_BYTES) as usize;
         let mut rest = into;
         while !rest.is_empty() {
             let Some(group) = self.group(index) else { return };
@@ -73,7 +75,9 @@ impl Layout {
             let fits = entry.len().min(rest.len());
             let (now, later) = rest.split_at_mut(fits);
             now.copy_from_slice(&entry[..fits]);
-            (index, skipped, rest) = (index + 1, 0, later);
+            index += 1;
+            skipped = 0;
+            rest = later;
         }
     }
 

@@ -132,7 +132,8 @@ impl<'a> SystemFiles<'a> {
             self.store_stuffed_file(rindex, &content);
             return Ok(());
         }
-        let (tree, shift) = (BlockMap::new(self.geometry, 1), self.geometry.block.shift());
+        let tree = BlockMap::new(self.geometry, 1);
+        let shift = self.geometry.block.shift();
         let blocks = self.geometry.blocks(with_spare_entry);
         self.store_mapped_file(rindex, tree, blocks, bytes, |at| Content::ResourceIndex(at << shift))
     }

@@ -115,7 +115,8 @@ pub fn gigabytes(bytes: f32) -> String {
 pub fn results(options: &Options, wanted: &NewFileSystem, image: &Image, device_bytes: u64) {
     let block_bytes = wanted.block.bytes() as u64;
     let device_blocks = device_bytes / block_bytes;
-    let (blocks, of_blocks) = (image.blocks(), block_bytes as f32);
+    let blocks = image.blocks();
+    let of_blocks = block_bytes as f32;
     let size = gigabytes(device_bytes as f32);
     let file_system = gigabytes(blocks as f32 * of_blocks);
     for (what, value) in [

@@ -34,7 +34,8 @@ pub fn names(page: &mut Page, bytes: &[u8], count: u32) {
     for entry in entries(bytes) {
         let Some(entry) = page.check(entry) else { continue };
         let name = String::from_utf8_lossy(entry.name);
-        let (hash, expected) = (entry.dirent.hash.get(), disk_hash(entry.name));
+        let hash = entry.dirent.hash.get();
+        let expected = disk_hash(entry.name);
         if hash != expected {
             page.fault(format!("gfs2_dirent {name:?}: de_hash is {hash:#010x}, expected {expected:#010x}"));
         }

@@ -71,7 +71,8 @@ impl<'a> DiskMap<'a> {
     }
 
     fn read_groups(&self) -> Result<Vec<RindexEntry>, ReadError> {
-        let (geometry, blocks) = (&self.reader.geometry, self.reader.device_blocks());
+        let geometry = &self.reader.geometry;
+        let blocks = self.reader.device_blocks();
         let mut groups = self.reader.resource_groups(&self.reader.system_file("rindex")?)?;
         groups.retain(|entry| entry.check(geometry, blocks).is_ok());
         groups.sort_by_key(|entry| entry.addr.get());

@@ -31,7 +31,8 @@ pub fn header(page: &mut Page, map: &DiskMap<'_>, block: &[u8], entry: Option<&R
 
 /// Reports a fault if the header's free and dinode counts differ from the bitmap.
 fn check_counts(page: &mut Page, map: &DiskMap<'_>, group: &RgrpHeader, entry: &RindexEntry) {
-    let (mut free, mut dinodes) = (0, 0);
+    let mut free = 0;
+    let mut dinodes = 0;
     for part in 0..entry.length.get() {
         let addr = entry.addr.get() + u64::from(part);
         let Ok(bytes) = map.reader.block(addr) else {

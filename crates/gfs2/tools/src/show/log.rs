@@ -120,7 +120,8 @@ pub fn journal(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<()
     let mut last: Option<LogHeader> = None;
     let mut follow = 0;
     for (at, addr) in &blocks {
-        let (at, block) = (*at as u32, reader.block(*addr)?);
+        let at = *at as u32;
+        let block = reader.block(*addr)?;
         let header = LogHeader::read(&block, at).ok();
         if let Some(header) = header {
             if last.is_none_or(|last| last.sequence.get() < header.sequence.get()) {
@@ -174,7 +175,8 @@ pub fn journal(page: &mut Page, reader: &Reader<'_>, inode: &Inode) -> Result<()
 /// Adds a log header to the rows of a journal's summary. Headers with consecutive sequence numbers share one
 /// row, since `mkfs.gfs2` fills a journal with headers.
 fn add_header(runs: &mut Vec<Run>, at: u32, header: &LogHeader) {
-    let (number, flags) = (header.sequence.get(), flags(header.flags.get(), FLAGS));
+    let number = header.sequence.get();
+    let flags = flags(header.flags.get(), FLAGS);
     if let Some(run) = runs.last_mut()
         && let [_, last, known] = &mut run.details[..]
         && last.as_u64().and_then(|last| last.checked_add(1)) == Some(number)

@@ -76,7 +76,8 @@ pub fn rows(
             Some(_) => "Passive".into(),
         };
         let node = progress.and_then(|it| it.gateway.as_deref()).unwrap_or(MISSING);
-        let (user, secondary) = (&session.secondary.user, session.secondary.to_string());
+        let user = &session.secondary.user;
+        let secondary = session.secondary.to_string();
         let mut row: Row = [&brick.host, &volume.name, &brick.path, user, &secondary, node, &status]
             .map(str::to_owned)
             .into();

@@ -39,7 +39,8 @@ pub struct Hashed {
 impl Hashed {
     /// Reads the file from the disk rather than from the cache, and leaves none of it there.
     pub fn read(store: &Store, gfid: Gfid, file: &Fd, pace: Pace<'_>) -> Result<Self> {
-        let (mut hasher, mut offset) = (Sha256::new(), 0);
+        let mut hasher = Sha256::new();
+        let mut offset = 0;
         let mut sums: Option<block_sums::Writer> = None;
         loop {
             let range = offset..offset + READ_BYTES as u64;

@@ -72,6 +72,8 @@ impl Progress {
 
     pub const fn end(&mut self, now_s: u64) {
         self.duration_s = now_s.saturating_sub(self.began_s);
-        (self.began_s, self.idle_since_s, self.ended_s) = (0, now_s, now_s);
+        self.began_s = 0;
+        self.idle_since_s = now_s;
+        self.ended_s = now_s;
     }
 }

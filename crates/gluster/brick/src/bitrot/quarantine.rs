@@ -33,7 +33,9 @@ pub struct Quarantine {
 
 impl Quarantine {
     pub fn new(store: &Arc<Store>, policy: &Arc<CurrentPolicy>, leases: &Arc<Leases>) -> Self {
-        let (store, policy, leases) = (Arc::clone(store), Arc::clone(policy), Arc::clone(leases));
+        let store = Arc::clone(store);
+        let policy = Arc::clone(policy);
+        let leases = Arc::clone(leases);
         Self { store, policy, leases, found: AtomicU64::default(), discarded: AtomicU64::default() }
     }
 
@@ -63,7 +65,8 @@ impl Quarantine {
 
     /// Gives a marked copy its entry, which a crash may have lost.
     pub(super) fn list(&self, gfid: &Gfid) -> Result<()> {
-        let (root, base) = (&self.store.tree().root.fd, format!("{QUARANTINE}/{QUARANTINE_BASE}"));
+        let root = &self.store.tree().root.fd;
+        let base = format!("{QUARANTINE}/{QUARANTINE_BASE}");
         match root.link(base.as_bytes(), &**root, entry(gfid).as_bytes()) {
             Ok(()) | Err(Errno::EXIST) => Ok(()),
             Err(_) => {

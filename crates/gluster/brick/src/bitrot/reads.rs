@@ -73,7 +73,8 @@ impl CheckedReads {
         offset: u64,
         size: usize,
     ) -> Result<Vec<u8>> {
-        let (first, skipped) = (offset / BLOCK_BYTES as u64, offset as usize % BLOCK_BYTES);
+        let first = offset / BLOCK_BYTES as u64;
+        let skipped = offset as usize % BLOCK_BYTES;
         let wanted = (skipped + size.max(1)).next_multiple_of(BLOCK_BYTES);
         let mut bytes = fd.read(first * BLOCK_BYTES as u64, wanted)?;
         let is_end = bytes.len() < wanted;

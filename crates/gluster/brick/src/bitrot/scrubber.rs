@@ -73,7 +73,8 @@ impl Scrubber {
         interval: Duration,
         pace: Pace<'_>,
     ) -> Result<()> {
-        let (now_s, idle_since_s) = (clock().as_secs(), self.progress().idle_since_s);
+        let now_s = clock().as_secs();
+        let idle_since_s = self.progress().idle_since_s;
         // A clock that was far ahead must not put the next scrub off.
         if idle_since_s == 0 || idle_since_s > now_s {
             self.progress().idle_since_s = now_s;

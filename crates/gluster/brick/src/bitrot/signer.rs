@@ -32,7 +32,8 @@ pub struct Signer {
 
 impl Signer {
     pub fn new(store: &Arc<Store>, versioning: &Arc<Versioning>) -> Self {
-        let (store, versioning) = (Arc::clone(store), Arc::clone(versioning));
+        let store = Arc::clone(store);
+        let versioning = Arc::clone(versioning);
         Self { store, versioning, search: Mutex::default(), signed: AtomicU64::default() }
     }
 
@@ -89,8 +90,9 @@ impl Signer {
             *search = Some(Gfid::default());
         }
         let mut searched: usize = 0;
-        while let Some(last) =
-            search.filter(|_| searched < SEARCHED_MAX && self.versioning.changes().has_room())
+        while let Some(last) = *search
+            && searched < SEARCHED_MAX
+            && self.versioning.changes().has_room()
         {
             let gfids = handles::after(&self.store, &last)?;
             for gfid in &gfids {

@@ -158,7 +158,8 @@ fn a_large_file_is_verified_in_the_background() {
 #[test]
 fn a_snapshot_has_the_sums_of_its_files() {
     let Some(brick) = TestBrick::new("sums", on()) else { return };
-    let (file, id) = (closed(&brick, "f", &vec![7; 2 * BLOCK_BYTES]), uuid::Uuid::nil());
+    let file = closed(&brick, "f", &vec![7; 2 * BLOCK_BYTES]);
+    let id = uuid::Uuid::nil();
     sign(&brick);
     let target = tempfile::tempdir_in(brick.path_of("..")).unwrap();
     let copy = crate::disk::Local::root(target.path()).unwrap();

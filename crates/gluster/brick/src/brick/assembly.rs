@@ -69,7 +69,8 @@ impl Brick {
         let locked_io = Arc::new(LockedIo::default());
         let caches = Arc::new(ClientCaches::new(&store, &policy, &statistics));
         let space = Arc::new(Space::new(&store, &policy));
-        let (barrier, captures) = (Arc::new(Barrier::default()), Arc::new(Captures::new(&store)));
+        let barrier = Arc::new(Barrier::default());
+        let captures = Arc::new(Captures::new(&store));
         let journal = Arc::new(Journal::new(&store, &index));
         let foreign_writes = Arc::new(ForeignWrites::new(&store));
         let trash = Arc::new(Trash::new(&store, &policy, &captures));

@@ -89,7 +89,8 @@ impl Brick {
 
     /// Formats the brick's posix, index, inode, locks and debugging sections of a statedump.
     pub fn statedump(&self) -> String {
-        let (volume, files) = (&self.store.config().volume, self.store.open_inodes().file_count());
+        let volume = &self.store.config().volume;
+        let files = self.store.open_inodes().file_count();
         let mut text = format!(
             "[xlator.storage.posix.{volume}-posix]\nbase_path={}\nopen_files={}\nmax_open_files={}\n\n",
             self.store.config().directory.display(),
@@ -99,7 +100,8 @@ impl Brick {
         let pending = self.index.pending_count(usize::MAX);
         text += &format!("[xlator.features.index.{volume}-index]\nxattrop-pending-count={pending}\n\n");
         for ((gfid, count), number) in self.store.open_inodes().counts().into_iter().zip(1..) {
-            let (directory, gfid) = (self.store.config().directory.display(), uuid::Uuid::from_bytes(gfid));
+            let directory = self.store.config().directory.display();
+            let gfid = uuid::Uuid::from_bytes(gfid);
             text +=
                 &format!("[conn.1.bound_xl.{directory}.active.{number}]\ngfid={gfid}\nfd-count={count}\n\n");
         }

@@ -35,7 +35,9 @@ fn a_lookup_racing_with_mkdir_does_not_assign_its_own_gfid() {
     let caller = Caller::default();
     std::thread::scope(|scope| {
         let other = Client::new(ClientId(2));
-        let (served, caller, names) = (&served, &caller, &names);
+        let served = &served;
+        let caller = &caller;
+        let names = &names;
         scope.spawn(move || {
             let call = Call { caller, client: &other };
             for (name, gfid) in names {
@@ -72,11 +74,13 @@ fn a_name_without_its_handle_gets_one_when_it_is_looked_up() {
     let brick_dir = tempfile::tempdir().expect("a temporary directory");
     let options = options(&brick_dir);
     let served = Brick::open(options.clone(), Policy::default()).expect("a brick");
-    let (caller, client) = (Caller::default(), Client::new(ClientId(1)));
+    let caller = Caller::default();
+    let client = Client::new(ClientId(1));
     let call = Call { caller: &caller, client: &client };
     let gfids: [Gfid; 3] = std::array::from_fn(|_| Uuid::new_v4().into_bytes());
     let [directory, file, link] = &gfids;
-    let (parent, mode) = (ROOT, 0o755);
+    let parent = ROOT;
+    let mode = 0o755;
     let request =
         MkDir { parent, mode, name: b"old"[..].into(), xdata: gfid_xdata(directory), ..MkDir::default() };
     assert!(reply_to::<()>(&served, &call, Request::MkDir(request), &[]).is_ok());
@@ -84,12 +88,14 @@ fn a_name_without_its_handle_gets_one_when_it_is_looked_up() {
     let request =
         MkNod { parent, mode, name: b"file"[..].into(), xdata: gfid_xdata(file), ..MkNod::default() };
     assert!(reply_to::<()>(&served, &call, Request::MkNod(request), &[]).is_ok());
-    let (name, target) = (b"link"[..].into(), b"nowhere"[..].into());
+    let name = b"link"[..].into();
+    let target = b"nowhere"[..].into();
     let request = SymLink { parent, name, target, xdata: gfid_xdata(link), ..SymLink::default() };
     assert!(reply_to::<()>(&served, &call, Request::SymLink(request), &[]).is_ok());
     let handle = |gfid: &Gfid| brick_dir.path().join(&*brick::handle(gfid));
     let old_target = std::fs::read_link(handle(directory)).expect("a directory's handle");
-    let (old_name, new_name) = (b"old"[..].into(), b"directory"[..].into());
+    let old_name = b"old"[..].into();
+    let new_name = b"directory"[..].into();
     let request = Rename { old_parent: ROOT, old_name, new_parent: ROOT, new_name, ..Rename::default() };
     assert!(reply_to::<()>(&served, &call, Request::Rename(request), &[]).is_ok());
     drop(served);
@@ -119,16 +125,20 @@ fn migration_does_not_overwrite_client_writes() {
     }
     let brick_dir = tempfile::tempdir().expect("a temporary directory");
     let served = Brick::open(options(&brick_dir), Policy::default()).expect("a brick");
-    let (caller, client) = (Caller::default(), Client::new(ClientId(1)));
+    let caller = Caller::default();
+    let client = Client::new(ClientId(1));
     let call = Call { caller: &caller, client: &client };
     let gfid = Uuid::new_v4().into_bytes();
     let mode = FileType::RegularFile.as_raw_mode() | 0o644;
-    let (parent, xdata) = (ROOT, gfid_xdata(&gfid));
+    let parent = ROOT;
+    let xdata = gfid_xdata(&gfid);
     let request = MkNod { parent, mode, name: b"file"[..].into(), xdata, ..MkNod::default() };
     assert!(reply_to::<()>(&served, &call, Request::MkNod(request), &[]).is_ok());
     let xdata_with = |key: &'static str| Dict::from_iter([(key.as_bytes(), Value::text("1"))]);
     let write = |key, bytes: &[u8]| {
-        let (fd, size, xdata) = (ANONYMOUS_FD, bytes.len() as u32, xdata_with(key));
+        let fd = ANONYMOUS_FD;
+        let size = bytes.len() as u32;
+        let xdata = xdata_with(key);
         reply_to::<()>(
             &served,
             &call,
@@ -154,7 +164,8 @@ fn a_number_is_stored_as_decimal_text() {
     }
     let brick_dir = tempfile::tempdir().expect("a temporary directory");
     let served = Brick::open(options(&brick_dir), Policy::default()).expect("a brick");
-    let (caller, client) = (Caller::default(), Client::new(ClientId(1)));
+    let caller = Caller::default();
+    let client = Client::new(ClientId(1));
     let name = "trusted.glusterfs.dht.commithash";
     let values = Dict::from_iter([(name.as_bytes(), Value::Uint(42))]);
     let request = SetXattr { gfid: ROOT, values, ..SetXattr::default() };
@@ -173,7 +184,8 @@ fn a_thin_arbiter_never_blames_both_bricks() {
     let brick_dir = tempfile::tempdir().expect("a temporary directory");
     let config = BrickConfig { volume_id: Uuid::nil(), ..options(&brick_dir) };
     let served = Brick::open(config, Policy { is_thin_arbiter: true, ..Policy::default() }).expect("a brick");
-    let (caller, client) = (Caller::default(), Client::new(ClientId(1)));
+    let caller = Caller::default();
+    let client = Client::new(ClientId(1));
     let add = |first: i32, second: i32| {
         let counter = |count: i32| Value::Binary(count.to_be_bytes().to_vec().into());
         let values = Dict::from_iter([
@@ -224,7 +236,8 @@ fn a_changed_xattr_is_invalidated_and_counted() {
 fn a_directory_that_was_removed_on_the_brick_is_not_found_by_gfid() {
     let Some(served) = TestBrick::new("a_directory_that_was_removed", Policy::default()) else { return };
     let gfid = Uuid::new_v4().into_bytes();
-    let (name, xdata) = (b"gone"[..].into(), gfid_xdata(&gfid));
+    let name = b"gone"[..].into();
+    let xdata = gfid_xdata(&gfid);
     let mkdir = Request::MkDir(MkDir { parent: ROOT, mode: 0o755, name, xdata, ..MkDir::default() });
     let lookup = Request::Lookup(Lookup { gfid, ..Lookup::default() });
     for _ in 0..2 {
@@ -319,7 +332,8 @@ fn another_name_for_a_link_file_keeps_its_xattrs() {
 #[test]
 fn large_reads_are_spliced_only_under_a_lease() {
     let Some(served) = TestBrick::new("large_reads_are_spliced", Policy::default()) else { return };
-    let (file, data) = (served.create("file"), (0..300_000).map(|at| (at % 251) as u8).collect::<Vec<u8>>());
+    let file = served.create("file");
+    let data = (0..300_000).map(|at| (at % 251) as u8).collect::<Vec<u8>>();
     served.write(file, &data).unwrap();
     let call = &Call { caller: &Caller::default(), client: &served.client };
     for (is_compound, offset) in [(false, 0), (true, 0), (true, 77), (true, 299_999), (true, 300_000)] {

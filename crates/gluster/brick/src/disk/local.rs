@@ -93,7 +93,8 @@ impl Descriptor for Local {
     }
 
     fn chown(&self, uid: Option<u32>, gid: Option<u32>) -> Result<()> {
-        let (uid, gid) = (uid.map(Uid::from_raw_unchecked), gid.map(Gid::from_raw_unchecked));
+        let uid = uid.map(Uid::from_raw_unchecked);
+        let gid = gid.map(Gid::from_raw_unchecked);
         fs::chownat(&self.fd, EMPTY_PATH, uid, gid, AtFlags::EMPTY_PATH)
     }
 
@@ -186,7 +187,8 @@ impl Descriptor for Local {
         let mut entries = RawDir::new(&self.fd, buffer.spare_capacity_mut());
         while let Some(entry) = entries.next() {
             let entry = entry?;
-            let (name, next) = (entry.file_name().to_bytes(), entry.next_entry_cookie());
+            let name = entry.file_name().to_bytes();
+            let next = entry.next_entry_cookie();
             if visit(DirEntry { name, ino: entry.ino(), kind: entry.file_type(), next }).is_break() {
                 break;
             }

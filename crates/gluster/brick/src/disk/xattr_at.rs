@@ -34,7 +34,9 @@ fn length(returned: c_long) -> Result<usize> {
 
 pub fn get(directory: &OwnedFd, path: &[u8], name: &str, value: &mut [u8]) -> Option<Result<usize>> {
     let arguments = XattrArgs { value: value.as_mut_ptr() as u64, size: value.len() as u32, flags: 0 };
-    let (directory, flags, size) = (directory.as_raw_fd(), libc::AT_SYMLINK_NOFOLLOW, size_of::<XattrArgs>());
+    let directory = directory.as_raw_fd();
+    let flags = libc::AT_SYMLINK_NOFOLLOW;
+    let size = size_of::<XattrArgs>();
     IS_AVAILABLE.then(|| {
         path.into_with_c_str(|path| {
             name.into_with_c_str(|name| {
@@ -57,7 +59,8 @@ pub fn get(directory: &OwnedFd, path: &[u8], name: &str, value: &mut [u8]) -> Op
 }
 
 pub fn list(directory: &OwnedFd, path: &[u8], list: &mut [u8]) -> Option<Result<usize>> {
-    let (directory, flags) = (directory.as_raw_fd(), libc::AT_SYMLINK_NOFOLLOW);
+    let directory = directory.as_raw_fd();
+    let flags = libc::AT_SYMLINK_NOFOLLOW;
     IS_AVAILABLE.then(|| {
         path.into_with_c_str(|path| {
             // SAFETY: the string outlives the call, which writes at most `list.len()` bytes.

@@ -145,7 +145,8 @@ impl LeaseTable {
 
     /// Returns whether any holder `is_meant`. One that has yet to answer an earlier recall gets none.
     fn recall_from(&mut self, recall: Recall, is_meant: impl Fn(&Holder) -> bool) -> bool {
-        let (gfid, mut is_held) = (recall.gfid(), false);
+        let gfid = recall.gfid();
+        let mut is_held = false;
         self.revoke_from_silent(gfid, &is_meant);
         for holder in self.holders.get_mut(&gfid).into_iter().flatten().filter(|holder| is_meant(holder)) {
             is_held = true;

@@ -36,8 +36,8 @@ impl Leases {
         if current == *recorded {
             return;
         }
-        let (directory, value): (Object, Vec<u8>) =
-            (self.internal_directory(), current.iter().flat_map(|mount| mount.to_be_bytes()).collect());
+        let directory: Object = self.internal_directory();
+        let value: Vec<u8> = current.iter().flat_map(|mount| mount.to_be_bytes()).collect();
         let stored = if value.is_empty() {
             Ok(())
         } else {

@@ -29,7 +29,8 @@ impl<'a> Selection<'a> {
     /// Parses `tTYPE.kKIND[.ARGUMENT]`, which is how GlusterFS's request continues after `glusterfs.clrlk.`.
     pub fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.splitn(3, '.');
-        let (lock_type, kind) = (parts.next()?.strip_prefix('t')?, parts.next()?.strip_prefix('k')?);
+        let lock_type = parts.next()?.strip_prefix('t')?;
+        let kind = parts.next()?.strip_prefix('k')?;
         let (has_blocked, has_granted) = match kind {
             "blocked" => (true, false),
             "granted" => (false, true),

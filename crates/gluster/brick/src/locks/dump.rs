@@ -16,7 +16,8 @@ fn owner(owner: &Owner) -> String {
 }
 
 fn range(kind: &str, range: Range, pid: u32, lock_owner: &Owner) -> String {
-    let (start, length) = (range.first, range.length());
+    let start = range.first;
+    let length = range.length();
     format!("type={kind}, whence=0, start={start}, len={length}, pid = {pid}, {}", owner(lock_owner))
 }
 
@@ -29,7 +30,8 @@ impl InodeLocks {
             let _ = writeln!(to, "lock-dump.domain.domain={}", String::from_utf8_lossy(domain));
             for (number, (lock, is_held)) in queue.all().enumerate() {
                 let name = lock.name.as_deref().map(String::from_utf8_lossy).unwrap_or_default();
-                let (state, owner) = (state(is_held), owner(&lock.owner));
+                let state = state(is_held);
+                let owner = owner(&lock.owner);
                 let _ = writeln!(
                     to,
                     "lock-dump.domain.entrylk.entrylk[{number}]({state})=type=ENTRYLK_WRLCK on basename={name}, {owner}"
@@ -41,14 +43,16 @@ impl InodeLocks {
             let _ = writeln!(to, "lock-dump.domain.domain={}", String::from_utf8_lossy(domain));
             for (number, (lock, is_held)) in queue.all().enumerate() {
                 let kind = if lock.is_write { "WRITE" } else { "READ" };
-                let (state, lock) = (state(is_held), range(kind, lock.range, 0, &lock.owner));
+                let state = state(is_held);
+                let lock = range(kind, lock.range, 0, &lock.owner);
                 let _ = writeln!(to, "inodelk.inodelk[{number}]({state})={lock}");
             }
         }
         let _ = writeln!(to, "posixlk-count={}", self.posix.all().count());
         for (number, (lock, is_held)) in self.posix.all().enumerate() {
             let kind = format!("{:?}", lock.kind).to_uppercase();
-            let (state, lock) = (state(is_held), range(&kind, lock.range, lock.pid, &lock.owner));
+            let state = state(is_held);
+            let lock = range(&kind, lock.range, lock.pid, &lock.owner);
             let _ = writeln!(to, "posixlk.posixlk[{number}]({state})={lock}");
         }
         to

@@ -190,7 +190,8 @@ impl PosixLocks {
     fn grant_blocked(&mut self, counts: &mut LockCounts) -> Vec<PendingReply> {
         let mut unblocked = Vec::new();
         loop {
-            let (mut at, mut may_have_downgraded) = (0, false);
+            let mut at = 0;
+            let mut may_have_downgraded = false;
             while let Some((requested, _)) = self.waiting.get(at) {
                 if self.conflicting(requested).is_none() {
                     let (requested, pending_reply) =
@@ -227,7 +228,8 @@ mod tests {
 
     #[test]
     fn an_owners_locks_of_one_kind_join_where_they_overlap() {
-        let (mut locks, mut counts) = (PosixLocks::default(), LockCounts::default());
+        let mut locks = PosixLocks::default();
+        let mut counts = LockCounts::default();
         let pending_reply = || PendingReply { client: ClientId(1), xid: 1, reply: Vec::new() };
         for (kind, first, last) in [
             (LockKind::Write, 0, 99),

@@ -22,10 +22,12 @@ pub(super) fn claim(client: u64) -> LockRequest<'static> {
 /// from GlusterFS 10.3 for the same requests.
 #[test]
 fn a_holder_gets_one_contention_upcall_per_interval() {
-    let (locks, kind) = (Locks::default(), LockKind::Write as u32);
+    let locks = Locks::default();
+    let kind = LockKind::Write as u32;
     let whole = LockRange { kind, pid: 77, ..LockRange::default() };
     let part = LockRange { start: 5, length: 10, ..whole.clone() };
-    let (now, waits) = (LockCommand::Set as u32, LockCommand::SetWait as u32);
+    let now = LockCommand::Set as u32;
+    let waits = LockCommand::SetWait as u32;
     assert_eq!(locks.inodelk(claim(1), &whole, now), Ok(LockResult::Done(Vec::new())));
     let Ok(LockResult::Blocked(notices)) = locks.inodelk(claim(2), &part, waits) else {
         panic!("the request should block")
@@ -43,7 +45,8 @@ fn a_holder_gets_one_contention_upcall_per_interval() {
 
 #[test]
 fn metadata_locks_do_not_conflict_with_data_locks() {
-    let (locks, now) = (Locks::default(), LockCommand::Set as u32);
+    let locks = Locks::default();
+    let now = LockCommand::Set as u32;
     let whole = LockRange { kind: LockKind::Write as u32, ..LockRange::default() };
     let attributes = LockRange { start: METADATA_START, ..whole.clone() };
     assert_eq!(locks.inodelk(claim(1), &whole, now), Ok(LockResult::Done(Vec::new())));
@@ -56,7 +59,8 @@ fn metadata_locks_do_not_conflict_with_data_locks() {
 
 #[test]
 fn locks_conflict_after_their_replica_set_is_renumbered() {
-    let (locks, done) = (Locks::default(), Ok(LockResult::Done(Vec::new())));
+    let locks = Locks::default();
+    let done = Ok(LockResult::Done(Vec::new()));
     let old = || LockRequest { domain: b"v-replicate-1", ..claim(1) };
     let new = || LockRequest { domain: b"v-replicate-0", ..claim(2) };
     let [lock, unlock] = [LockKind::Write, LockKind::Unlock]
@@ -105,7 +109,8 @@ fn closing_a_descriptor_answers_its_blocked_requests() {
 
 #[test]
 fn the_lock_limit_applies_per_client() {
-    let (locks, now) = (Locks::default(), LockCommand::Set as u32);
+    let locks = Locks::default();
+    let now = LockCommand::Set as u32;
     let take = |client, number: u64| {
         let requested =
             LockRange { kind: LockKind::Write as u32, start: number, length: 1, ..LockRange::default() };
@@ -127,8 +132,8 @@ fn the_lock_limit_applies_per_client() {
 fn an_expired_lock_can_be_retaken_only_if_no_other_owner_has_had_it() {
     let set = |locks: &Locks, client, kind: LockKind, is_retake: bool| {
         let LockRequest { owner, pending_reply, .. } = claim(client);
-        let (command, range) =
-            (LockCommand::SetWait as u32, LockRange { kind: kind as u32, ..LockRange::default() });
+        let command = LockCommand::SetWait as u32;
+        let range = LockRange { kind: kind as u32, ..LockRange::default() };
         let mut request = Lk { gfid: ROOT, command, range, ..Lk::default() };
         if is_retake {
             request.xdata.push(RETAKE_LOCK.as_bytes(), gluster_format::dict::Value::Int(1));

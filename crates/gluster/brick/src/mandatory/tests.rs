@@ -34,7 +34,8 @@ fn read(File { gfid, fd }: File) -> Request<'static> {
 #[test]
 fn io_waits_for_the_lock_of_another_owner() {
     let Some(brick) = with("io_waits_for_the_lock_of_another_owner", true, false) else { return };
-    let (holder, other) = (brick.create("file"), brick.create("file"));
+    let holder = brick.create("file");
+    let other = brick.create("file");
     assert_eq!(lock(&brick, b"a", holder, LockKind::Write), Ok(0));
     assert_eq!(brick.write(other, b"mine"), Ok(4), "the owner may use any descriptor");
     brick.caller.set((7, b""));
@@ -76,7 +77,8 @@ fn only_marked_locks_are_mandatory_in_optimal_mode_and_a_transaction_never_waits
 fn a_fenced_file_serves_only_the_latest_holder() {
     let Some(brick) = with("a_fenced_file_serves_only_the_latest_holder", true, false) else { return };
     let file = brick.create("file");
-    let (gfid, name) = (file.gfid, brick::FENCED.as_bytes());
+    let gfid = file.gfid;
+    let name = brick::FENCED.as_bytes();
     let values = Dict::from_iter([(name, Value::text("1"))]);
     let fence = Request::SetXattr(SetXattr { gfid, values, ..SetXattr::default() });
     assert_eq!(brick.call(&fence), Err(Errno::INVAL));

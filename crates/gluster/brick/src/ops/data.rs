@@ -153,7 +153,8 @@ impl DataOps {
         let before = object.stat()?;
         let mut written = 0;
         while written < bytes.len() {
-            let (rest, offset) = (&bytes[written..], request.offset + written as u64);
+            let rest = &bytes[written..];
+            let offset = request.offset + written as u64;
             written += match fd.write(offset, rest).inspect_err(|errno| self.space.notice_full_disk(*errno)) {
                 Ok(0) => return Err(Errno::IO.into()),
                 Err(error) if written == 0 => return Err(error.into()),
@@ -329,7 +330,8 @@ impl DataOps {
 /// `gf_rsync_weak_checksum`: Adler-32 (RFC 1950) with an initial value of 0.
 fn weak_checksum(bytes: &[u8]) -> u32 {
     const MODULO: u32 = 65_521;
-    let (mut a, mut b) = (0, 0);
+    let mut a = 0;
+    let mut b = 0;
     // 5552 is the most bytes that can be summed before a `u32` overflows.
     for chunk in bytes.chunks(5552) {
         for &byte in chunk {

@@ -202,7 +202,9 @@ fn entries(
     is_hidden: impl Fn(&[u8]) -> bool,
 ) -> rustix::io::Result<Batch> {
     let _listing = file.listing.lock();
-    let (mut entries, mut remaining, mut is_end) = (Vec::new(), size, true);
+    let mut entries = Vec::new();
+    let mut remaining = size;
+    let mut is_end = true;
     file.fd.list(offset, &mut |entry| {
         let name = entry.name;
         if (file.gfid == ROOT && name == brick::INTERNAL_DIR.as_bytes())

@@ -141,7 +141,9 @@ impl EntryOps {
         }
         let links = link_count(&stat) + u64::from(kept.is_some());
         self.store.after_unlink(&directory, &request.name, gfid, links)?;
-        if let Some(gfid) = gfid.filter(|_| links > LINKS_OF_ONE_NAME) {
+        if let Some(gfid) = gfid
+            && links > LINKS_OF_ONE_NAME
+        {
             self.caches.touch(call, &self.store.inode(&gfid)?, gfid, TimeScope::Inode)?;
         }
         let mut xdata = Dict::default();
@@ -229,15 +231,22 @@ impl EntryOps {
         }
         let mut xdata = Dict::default();
         // GlusterFS 11 adds this unasked, and its client needs equal replies from a disperse set.
-        if let Some((stat, victim)) = victim.as_ref().filter(|_| self.policy.get().is_release_11) {
+        if let Some((stat, victim)) = victim.as_ref()
+            && self.policy.get().is_release_11
+        {
             xdata.push(
                 BLOCK_COUNT.as_bytes(),
                 Value::Int(attributes::iatt(*victim, stat, None).blocks as i64),
             );
         }
-        if let Some((stat, victim)) = victim.filter(|_| !is_same) {
+        if let Some((stat, victim)) = victim
+            && !is_same
+        {
             self.store.after_replace(&new, &request.new_name, &stat, victim)?;
-            if let Some(victim) = victim.filter(|_| !is_directory && link_count(&stat) > LINKS_OF_ONE_NAME) {
+            if let Some(victim) = victim
+                && !is_directory
+                && link_count(&stat) > LINKS_OF_ONE_NAME
+            {
                 // The rename has taken effect, and the file may lose its other names at any moment.
                 let _ = self
                     .store

@@ -155,7 +155,9 @@ impl LockOps {
 fn parse_interrupted_range(text: &[u8]) -> Option<LockRange<'static>> {
     let (whence, range) = std::str::from_utf8(text).ok()?.split_once(',')?;
     let (start, length) = range.split_once('-')?;
-    let (whence, start, length) = (whence.parse().ok()?, start.parse().ok()?, length.parse().ok()?);
+    let whence = whence.parse().ok()?;
+    let start = start.parse().ok()?;
+    let length = length.parse().ok()?;
     Some(LockRange { whence, start, length, ..LockRange::default() })
 }
 

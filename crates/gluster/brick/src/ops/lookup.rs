@@ -65,7 +65,9 @@ impl LookupOps {
         if let Some(found) = self.index.lookup(&request.parent, &request.name, &request.gfid) {
             let (gfid, stat, kind) = found?;
             let mut xdata = Dict::default();
-            if let Some(kind) = kind.filter(|_| request.xdata.contains("glusterfs.index-ia-type-get-req")) {
+            if let Some(kind) = kind
+                && request.xdata.contains("glusterfs.index-ia-type-get-req")
+            {
                 xdata.push(&b"glusterfs.index-ia-type-get-rsp"[..], Value::Uint(kind));
             }
             let inode = Iatt { ino: u64::MAX, ..attributes::iatt(Some(gfid), &stat, None) };

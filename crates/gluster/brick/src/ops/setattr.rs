@@ -142,10 +142,12 @@ impl SetAttrOps {
         let Some(old) = self.store.times(object)? else { return Ok(()) };
         let mut times = old.clone();
         if valid & ATIME != 0 {
-            (times.atime, times.atime_nsec) = (new.atime, new.atime_nsec);
+            times.atime = new.atime;
+            times.atime_nsec = new.atime_nsec;
         }
         if valid & MTIME != 0 {
-            (times.mtime, times.mtime_nsec) = (new.mtime, new.mtime_nsec);
+            times.mtime = new.mtime;
+            times.mtime_nsec = new.mtime_nsec;
         }
         let call_time =
             call.caller.time.filter(|_| valid & (ATIME | MTIME) != 0).map(|time| (time.s as i64, time.nsec));

@@ -260,7 +260,9 @@ impl XattrOps {
         let size: usize;
         if name.is_empty() {
             for name in object.xattr_names()?.into_iter().filter(|name| !is_bookkeeping(name)) {
-                if let Some(value) = object.xattr(&name)?.filter(|_| !is_private(call, &name)) {
+                if let Some(value) = object.xattr(&name)?
+                    && !is_private(call, &name)
+                {
                     values.push(name.into_bytes(), Value::Binary(value.into()));
                 }
             }
@@ -306,8 +308,9 @@ impl XattrOps {
             return self.real_name(call, gfid, sought);
         }
         // A client that is confined to a subdirectory names that as the root.
-        if let Some(id) =
-            brick::parse_short_id_key(name).filter(|_| call.caller.pid < 0 && gfid == gluster_format::ROOT)
+        if let Some(id) = brick::parse_short_id_key(name)
+            && call.caller.pid < 0
+            && gfid == gluster_format::ROOT
         {
             return Ok(Value::Binary(self.store.tree().with_short_id(id)?.into_flattened().into()));
         }

@@ -15,7 +15,8 @@ impl Operations {
 
     /// Parses names such as `read,write`. Also returns the names that belong to no operation.
     pub fn parse(list: &str) -> (Self, Vec<&str>) {
-        let (mut bits, mut unknown): (u64, Vec<&str>) = (0, Vec::new());
+        let mut bits: u64 = 0;
+        let mut unknown: Vec<&str> = Vec::new();
         for name in list.split(',').filter(|name| !name.is_empty()) {
             match OPERATIONS.iter().position(|known| known.eq_ignore_ascii_case(name)) {
                 Some(number) => bits |= 1 << number,

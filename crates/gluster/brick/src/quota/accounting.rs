@@ -132,7 +132,8 @@ impl Accounting {
         name: &[u8],
     ) -> Result<Detached> {
         let (object, gfid) = self.store.tree().entry(parent, name)?;
-        let (stat, inode) = (object.stat()?, object.pin()?);
+        let stat = object.stat()?;
+        let inode = object.pin()?;
         if policy.quota.is_accounted {
             ledger.withdraw(&object, parent)?;
         }
@@ -174,7 +175,8 @@ impl Accounting {
     /// builds the figures after quota was enabled.
     pub fn account_name(&self, parent: &Gfid, name: &[u8]) {
         let policy = self.policy.get();
-        let (is_accounted, version) = (policy.quota.is_accounted, policy.quota.version);
+        let is_accounted = policy.quota.is_accounted;
+        let version = policy.quota.version;
         if !policy.is_accounting() {
             return;
         }

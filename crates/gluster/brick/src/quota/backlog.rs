@@ -65,7 +65,8 @@ impl Backlog {
     /// Updates the contributions of the waiting inodes and of their ancestors. The caller must not have locked the ledger.
     pub fn settle(&self) {
         let _settling = self.settling.write();
-        let (mut level, policy) = (std::mem::take(&mut *self.unsettled.lock()), self.policy.get());
+        let mut level = std::mem::take(&mut *self.unsettled.lock());
+        let policy = self.policy.get();
         // A damaged brick may have a cycle of directories.
         for _ in (0..=DEPTH_MAX).take_while(|_| policy.quota.is_accounted) {
             let settle = |gfid| self.warnings.logged(gfid, self.ledger.settle(policy.quota.version, gfid));

@@ -93,7 +93,8 @@ pub struct LedgerGuard<'a> {
 impl LedgerGuard<'_> {
     /// Adds `change` to [`name_count`].
     pub fn count_name(&self, file: &Object, parent: &Gfid, change: i32) -> Result<()> {
-        let (key, old) = (quota::parent_count(parent), name_count(file, parent)?);
+        let key = quota::parent_count(parent);
+        let old = name_count(file, parent)?;
         match old.saturating_add_signed(change) {
             new if new == old => Ok(()),
             0 => file.remove_xattr(&key),

@@ -354,7 +354,8 @@ impl Limits {
             cached.alerted_at = Some(Instant::now());
         }
         let path = self.store.tree().path(gfid).unwrap_or_default();
-        let (size, path) = (human_size(total), String::from_utf8_lossy(&path));
+        let size = human_size(total);
+        let path = String::from_utf8_lossy(&path);
         if crosses {
             tracing::warn!("Usage crossed soft limit: {size} used by {}", path.escape_debug());
         } else {

@@ -92,13 +92,15 @@ impl Site {
     }
 
     fn mkdir(&self, parent: Gfid, name: &str) -> Result<Gfid> {
-        let (gfid, name) = (Uuid::new_v4().into_bytes(), name.as_bytes().into());
+        let gfid = Uuid::new_v4().into_bytes();
+        let name = name.as_bytes().into();
         let request = MkDir { parent, name, mode: 0o755, umask: 0, xdata: gfid_xdata(&gfid) };
         self.call(1, &Request::MkDir(request), &[]).map(|_| gfid)
     }
 
     fn file(&self, parent: Gfid, name: &str, bytes: usize) -> Result<Gfid> {
-        let (gfid, name) = (Uuid::new_v4().into_bytes(), name.as_bytes().into());
+        let gfid = Uuid::new_v4().into_bytes();
+        let name = name.as_bytes().into();
         let request = MkNod { parent, name, mode: 0o100_644, xdata: gfid_xdata(&gfid), ..MkNod::default() };
         self.call(1, &Request::MkNod(request), &[])?;
         self.write(1, gfid, 0, bytes).map(|_| gfid)
@@ -122,7 +124,8 @@ impl Site {
     }
 
     fn rename(&self, (old_parent, old): (Gfid, &str), (new_parent, new): (Gfid, &str)) -> Result<i32> {
-        let (old_name, new_name) = (old.as_bytes().into(), new.as_bytes().into());
+        let old_name = old.as_bytes().into();
+        let new_name = new.as_bytes().into();
         let request = Rename { old_parent, old_name, new_parent, new_name, ..Rename::default() };
         self.call(1, &Request::Rename(request), &[])
     }
@@ -162,7 +165,8 @@ fn write(gfid: Gfid, offset: u64, bytes: usize) -> Request<'static> {
 #[test]
 fn sizes_follow_data_and_names() -> Result<()> {
     let Some(site) = Site::new("sizes_follow_data_and_names") else { return Ok(()) };
-    let (a, b) = (site.mkdir(ROOT, "a")?, site.mkdir(ROOT, "b")?);
+    let a = site.mkdir(ROOT, "a")?;
+    let b = site.mkdir(ROOT, "b")?;
     let inner = site.mkdir(a, "inner")?;
     let gfid = site.file(inner, "f", 5000)?;
     assert_eq!((site.size(&a), site.size(&ROOT)), (usage(5120, 1, 2), usage(5120, 1, 4)));
@@ -185,7 +189,8 @@ fn sizes_follow_data_and_names() -> Result<()> {
 #[test]
 fn a_file_counts_once_in_each_directory_that_links_it() -> Result<()> {
     let Some(site) = Site::new("a_file_counts_once_in_each_directory_that_links_it") else { return Ok(()) };
-    let (a, b) = (site.mkdir(ROOT, "a")?, site.mkdir(ROOT, "b")?);
+    let a = site.mkdir(ROOT, "a")?;
+    let b = site.mkdir(ROOT, "b")?;
     let file = site.file(a, "one", 512)?;
     site.link(file, a, "two")?;
     site.link(file, b, "three")?;
@@ -305,7 +310,8 @@ fn only_internal_clients_change_limits_and_cleanup_removes_all() -> Result<()> {
 #[test]
 fn the_bytes_that_glusterfs_has_counted_for_shards_leave_the_root_at_once() -> Result<()> {
     let Some(site) = Site::new("the_bytes_that_glusterfs_has_counted_for_shards") else { return Ok(()) };
-    let (name, xdata) = (b".shard".into(), gfid_xdata(&shard::DIRECTORY));
+    let name = b".shard".into();
+    let xdata = gfid_xdata(&shard::DIRECTORY);
     site.call(1, &Request::MkDir(MkDir { parent: ROOT, name, mode: 0o755, umask: 0, xdata }), &[])?;
     let size = quota::versioned(quota::SIZE, VERSION);
     for (gfid, key, directories) in [
@@ -333,8 +339,10 @@ fn shards_count_and_are_limited_where_their_base_file_is() -> Result<()> {
     let Some(site) = Site::new("shards_count_and_are_limited_where_their_base_file_is") else {
         return Ok(());
     };
-    let (a, b) = (site.mkdir(ROOT, "a")?, site.mkdir(ROOT, "b")?);
-    let (name, xdata) = (b".shard".into(), gfid_xdata(&shard::DIRECTORY));
+    let a = site.mkdir(ROOT, "a")?;
+    let b = site.mkdir(ROOT, "b")?;
+    let name = b".shard".into();
+    let xdata = gfid_xdata(&shard::DIRECTORY);
     site.call(1, &Request::MkDir(MkDir { parent: ROOT, name, mode: 0o755, umask: 0, xdata }), &[])?;
     site.limit(a, quota::LIMIT, 10_240)?;
     let base = site.file(a, "f", 4096)?;
@@ -392,7 +400,8 @@ fn sizes_add_up_after_concurrent_moves_and_writes() -> Result<()> {
     const ROUNDS: u64 = 300;
     let tops = [site.mkdir(ROOT, "a")?, site.mkdir(ROOT, "b")?];
     let moving = site.mkdir(tops[0], "moving")?;
-    let (inner, file) = (site.file(moving, "inner", 0)?, site.file(tops[0], "file", 0)?);
+    let inner = site.file(moving, "inner", 0)?;
+    let file = site.file(tops[0], "file", 0)?;
     let shuttle = |name| {
         let mut moves = (0..ROUNDS as usize).map(|round| (tops[round % 2], tops[1 - round % 2]));
         moves.try_for_each(|(from, to)| site.rename((from, name), (to, name)).map(drop))

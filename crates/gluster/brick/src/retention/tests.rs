@@ -44,12 +44,14 @@ fn state(brick: &TestBrick, gfid: Gfid) -> Option<String> {
 #[test]
 fn a_retained_file_resists_every_change_by_applications() {
     let Some(brick) = with("a_retained_file_resists_every_change_by_applications", HOUR) else { return };
-    let (gfid, other) = (written(&brick, "file"), written(&brick, "other"));
+    let gfid = written(&brick, "file");
+    let other = written(&brick, "other");
     chmod(&brick, gfid, 0o444);
     chmod(&brick, gfid, 0o644);
     assert_eq!((state(&brick, gfid).as_deref(), state(&brick, other)), (Some("3/3600/3600"), None));
     let rename = |old: &'static [u8], new: &'static [u8]| {
-        let (old_name, new_name) = (old.into(), new.into());
+        let old_name = old.into();
+        let new_name = new.into();
         Request::Rename(Rename {
             old_parent: ROOT,
             new_parent: ROOT,

@@ -77,7 +77,8 @@ impl Barrier {
     }
 
     fn park(&self, incoming: &Incoming<'_>) -> bool {
-        let (mut hold, key) = (self.hold.lock(), key(incoming.request));
+        let mut hold = self.hold.lock();
+        let key = key(incoming.request);
         let Some(hold) = hold.as_mut().filter(|it| !it.time_left.is_zero()) else { return false };
         if let Some(at) = hold.passing.iter().position(|passing| *passing == key) {
             hold.passing.swap_remove(at);

@@ -93,7 +93,8 @@ impl Image {
         let stat = source.stat(EMPTY_PATH)?;
         if !is_directory(&stat) {
             self.tree.make_handle(gfid, |handle| self.create(source, &stat, handle.as_bytes()))?;
-            if let Some(root) = self.sums.as_ref().filter(|_| stat.st_size >= block_sums::BLOCK_BYTES as i64)
+            if let Some(root) = self.sums.as_ref()
+                && stat.st_size >= block_sums::BLOCK_BYTES as i64
             {
                 block_sums::copy(root, self.root(), gfid)?;
             }
@@ -125,7 +126,8 @@ impl Image {
 
     /// Copies an inode that has no gfid of its own, and can therefore be reached only by its name.
     pub fn copy_unidentified(&self, source: &Fd, directory: &Fd, name: &[u8]) -> Result<()> {
-        let (stat, path) = (source.stat(EMPTY_PATH)?, staged(&Gfid::default()));
+        let stat = source.stat(EMPTY_PATH)?;
+        let path = staged(&Gfid::default());
         self.create(source, &stat, &path)?;
         self.fill(source, &stat, &path, &Gfid::default())?;
         self.root().rename(&path, &**directory, name)

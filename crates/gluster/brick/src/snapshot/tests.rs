@@ -27,9 +27,11 @@ fn write(gfid: Gfid, offset: u64) -> Request<'static> {
 
 /// Everything that a client could see, and the handles.
 fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
-    let (mut all, mut waiting) = (BTreeMap::new(), vec![root.to_owned()]);
+    let mut all = BTreeMap::new();
+    let mut waiting = vec![root.to_owned()];
     while let Some(path) = waiting.pop() {
-        let (found, name) = (path.symlink_metadata().unwrap(), path.strip_prefix(root).unwrap().to_owned());
+        let found = path.symlink_metadata().unwrap();
+        let name = path.strip_prefix(root).unwrap().to_owned();
         let is_internal = name.starts_with(brick::INTERNAL_DIR);
         if found.is_dir() {
             waiting.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
@@ -78,7 +80,8 @@ impl Changer {
         let rng = &mut self.rng;
         let [parent, other] = [(); 2].map(|()| *rng.choice(&self.directories).unwrap());
         let [name, new_name] = [(); 2].map(|()| vec![rng.u8(b'a'..b'g')].into());
-        let (gfid, new) = (*rng.choice(&self.files).unwrap(), rng.u128(100..).to_be_bytes());
+        let gfid = *rng.choice(&self.files).unwrap();
+        let new = rng.u128(100..).to_be_bytes();
         let xdata = gfid_xdata(&new);
         let request = match rng.u8(..14) {
             0 | 1 => Request::MkDir(MkDir { parent, name, mode: 0o755, xdata, ..MkDir::default() }),
@@ -122,7 +125,8 @@ fn a_copy_has_the_state_of_its_moment_whatever_changes_meanwhile() {
         brick.clear_landfill().unwrap();
         fs::create_dir(brick.path_of("foreign")).unwrap();
         fs::write(brick.path_of("foreign/file"), "no gfid").unwrap();
-        let (target, before) = (tempfile::tempdir().unwrap(), describe(&brick.path_of("")));
+        let target = tempfile::tempdir().unwrap();
+        let before = describe(&brick.path_of(""));
         brick.hold_changes(ID, LIMIT).unwrap();
         brick.begin_capture(ID, Local::root(target.path()).unwrap()).unwrap();
         assert_eq!(brick.release_changes(ID), (Ok(()), Vec::new()));

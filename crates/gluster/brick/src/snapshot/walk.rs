@@ -31,7 +31,8 @@ struct Level {
 impl Level {
     fn open(source: &Fd, gfid: Option<Gfid>, copy: Fd) -> Result<Self, Errno> {
         let source = source.open(EMPTY_PATH, OFlags::DIRECTORY | OFlags::NOATIME, Mode::empty())?;
-        let (id, empty) = (directory_id(&source)?, copy.stat(EMPTY_PATH)?);
+        let id = directory_id(&source)?;
+        let empty = copy.stat(EMPTY_PATH)?;
         Ok(Self { source, id, gfid, copy, empty, names: Vec::new(), offset: 0, changed: None })
     }
 
@@ -43,7 +44,8 @@ impl Level {
             if !is_internal && !matches!(entry.name, b"." | b"..") {
                 self.names.push(entry.name.to_vec());
             }
-            (self.offset, count) = (entry.next, count + 1);
+            self.offset = entry.next;
+            count += 1;
             if count < BATCH { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         match listed {
@@ -66,7 +68,9 @@ impl Level {
                 continue;
             };
             // The order matters: without a record even now, `inode` is what the name meant at first.
-            if let Some(inode) = pin(&self.source, &name)?.filter(|_| !capture.is_changed(self.id, &name)) {
+            if let Some(inode) = pin(&self.source, &name)?
+                && !capture.is_changed(self.id, &name)
+            {
                 return Ok(Some((name, capture.preserve_named(inode)?.1)));
             }
         }

@@ -90,7 +90,8 @@ impl Store {
             Err(Errno::NOSPC | Errno::DQUOT) => true,
             Err(error) => return Err(system("cannot create the .glusterfs directories")(error)),
         };
-        let (open_inodes, reservations) = (OpenInodes::default(), Reservations::default());
+        let open_inodes = OpenInodes::default();
+        let reservations = Reservations::default();
         if !lacks_directories || tree.root.fd.stat(crate::parked::UNLINK_DIRECTORY.as_bytes()).is_ok() {
             tree.finish_moves().map_err(system("cannot complete interrupted directory renames"))?;
             let kept =

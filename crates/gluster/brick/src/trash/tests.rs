@@ -22,7 +22,8 @@ fn open(directory: &TempDir) -> Brick {
 /// Creates the file `d/f`, and removes it as the user `uid`.
 fn create_and_remove(brick: &Brick, content: &str, uid: u32) -> Result<()> {
     fs::write(brick.root_path().join("d/f"), content).expect("a file");
-    let (root, user) = (Caller::default(), Caller { uid, ..Caller::default() });
+    let root = Caller::default();
+    let user = Caller { uid, ..Caller::default() };
     let client = Client::new(ClientId(1));
     let lookup = |parent, name: &'static str| {
         let xdata = gfid_xdata(&Uuid::new_v4().into_bytes());
@@ -89,7 +90,8 @@ fn a_link_file_is_kept_only_as_a_copy_of_its_data() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
-    let (brick, path) = (open(&directory), directory.path().join("d/f"));
+    let brick = open(&directory);
+    let path = directory.path().join("d/f");
     fs::create_dir(directory.path().join("d")).unwrap();
     for content in ["", "moved"] {
         let file = fs::File::create(&path).unwrap();

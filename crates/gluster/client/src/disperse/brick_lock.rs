@@ -98,7 +98,8 @@ impl DisperseSet {
 
     /// Takes a lock on all connected bricks. Fails with EAGAIN if it is taken, unless the caller `waits`.
     pub(super) async fn lock_bricks(&self, id: LockId, kind: LockKind, waits: bool) -> Result<BrickLock> {
-        let (connected, target) = (self.snapshot(), self.target(id.gfid));
+        let connected = self.snapshot();
+        let target = self.target(id.gfid);
         let ask = |bricks: BrickSet, step: LockStep| {
             let request = |brick: usize| id.request(target.fd(self.numbers[brick]), step);
             self.send(&connected, bricks, &id.owner, request)

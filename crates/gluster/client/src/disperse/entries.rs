@@ -94,7 +94,9 @@ impl DisperseSet {
         let transactions: Vec<&Transaction> = joined.parents.iter().map(|joined| &**joined).collect();
         let (answers, agreed) =
             self.apply(&transactions, Change::Data, caller, |_| request.clone(), key).await;
-        if let Some(removed) = joined.removed.as_ref().filter(|_| !answers.succeeded().is_empty()) {
+        if let Some(removed) = joined.removed.as_ref()
+            && !answers.succeeded().is_empty()
+        {
             // DHT may create the directory again with the same gfid.
             removed.abandon(Errno::STALE);
         }
@@ -207,7 +209,8 @@ impl DisperseSet {
         let connection = self.connection();
         let mut request = Create { flags: brick_flags(create.flags), ..create.clone() };
         self.add_initial_state(&mut request.xdata, true, [0; 2]);
-        let (names, request) = ([(create.parent, &*create.name)], Request::Create(request));
+        let names = [(create.parent, &*create.name)];
+        let request = Request::Create(request);
         let Outcome { answers, agreed, connected } =
             self.change_names(caller, &names, None, &request, gfid_in).await?;
         let mut opened: Vec<(usize, Reply<'_, Created>)> = answers.decoded();

@@ -88,7 +88,8 @@ impl DisperseSet {
         incumbent: Option<Gfid>,
         gfid: Gfid,
     ) -> Result<Candidate, Errno> {
-        let (inode, enough) = (self.health(gfid).await, self.data_bricks());
+        let inode = self.health(gfid).await;
+        let enough = self.data_bricks();
         let mut here = self.place(vote, incumbent, gfid, &inode).await;
         let is_spread = inode.named().len() >= enough;
         let is_unknown = here.is_vouched
@@ -156,7 +157,8 @@ impl DisperseSet {
 
     /// The inode's names other than the `disputed` one, up to the first that it holds, and whether a brick has parked it.
     async fn other_places(&self, disputed: &Vote<'_>, gfid: Gfid, inode: &Health) -> (Vec<Place>, bool) {
-        let (mut places, mut has_parked) = (Vec::<Place>::new(), false);
+        let mut places = Vec::<Place>::new();
+        let mut has_parked = false;
         for brick in inode.named().iter() {
             loop {
                 let is_known =

@@ -75,7 +75,8 @@ impl Fragment {
             // GlusterFS 3.6 had one counter for both.
             Some([words[0], words[words.len() - 1]].map(u64::from_be_bytes))
         };
-        let (version, dirty) = (pair(VERSION, &[8, 16]), pair(DIRTY, &[8, 16]));
+        let version = pair(VERSION, &[8, 16]);
+        let dirty = pair(DIRTY, &[8, 16]);
         let [size, stored_config] = [SIZE, CONFIG].map(|key| pair(key, &[8]).map_or(0, |it| it[0]));
         let stored = xdata.get(JOURNAL).and_then(Value::as_bytes);
         let journal = stored.and_then(|bytes| Journal::decode(bytes, bricks));

@@ -188,10 +188,11 @@ impl DisperseSet {
 
     async fn heal_exclusively(self: &Arc<Self>, gfid: Gfid, heal_lock: &BrickLock) -> Result<HealOutcome> {
         let transaction = self.join_unchanged(gfid).await?;
-        let (found, mut dirty) = (transaction.found(), vec![[0; 2]; self.numbers.len()]);
+        let found = transaction.found();
+        let mut dirty = vec![[0; 2]; self.numbers.len()];
         found.fragments(self.all()).for_each(|(brick, it)| dirty[brick] = it.dirty);
-        let (kind, was_healthy) =
-            (found.kind(), found.good() == self.all() && dirty.iter().all(|it| *it == [0; 2]));
+        let kind = found.kind();
+        let was_healthy = found.good() == self.all() && dirty.iter().all(|it| *it == [0; 2]);
         let has_damage = !found.select(|it| it.damage.is_some()).is_empty();
         self.reset_damaged(&transaction).await?;
         drop(transaction);
@@ -268,7 +269,8 @@ impl DisperseSet {
     /// Has the good fragments compared with their signatures, before a damaged one is given up for them. Fails with
     /// EINPROGRESS until that is done, and with EAGAIN if it has found more damage.
     async fn verify_sources(&self, transaction: &Transaction) -> Result<()> {
-        let (gfid, sources) = (transaction.gfid(), transaction.require_readable().await?);
+        let gfid = transaction.gfid();
+        let sources = transaction.require_readable().await?;
         let verify = async |brick: usize| self.brick(brick).verify(gfid).await;
         let verdicts = join_all(sources.iter().map(&verify)).await;
         verdicts
@@ -353,7 +355,8 @@ impl Transaction {
 impl DisperseSet {
     /// Heals the names that lead to an inode, from the highest directory that some brick lacks downwards.
     pub(super) async fn heal_path(self: &Arc<Self>, gfid: Gfid) -> Result<()> {
-        let (mut names, mut inode) = (Vec::new(), gfid);
+        let mut names = Vec::new();
+        let mut inode = gfid;
         let mut health = self.health(inode).await;
         while names.len() < DEPTH_MAX {
             let mut located: Vec<Dentry> = Vec::new();

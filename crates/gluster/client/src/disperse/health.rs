@@ -114,7 +114,8 @@ impl Health {
     /// The bricks with the latest metadata, however few they are. Fails with ENOTCONN if two steps of one generation
     /// compete, and only an unreachable brick can tell which was completed.
     pub fn latest_in_metadata(&self) -> Result<BrickSet> {
-        let (bricks, sources) = (self.fragments.len(), self.sources[METADATA]);
+        let bricks = self.fragments.len();
+        let sources = self.sources[METADATA];
         let candidates = if sources.is_empty() { self.select(|it| it.damage.is_none()) } else { sources };
         let versions = || self.fragments(candidates).map(|(_, it)| it.version[METADATA]);
         let Some(highest) = versions().max() else { return Ok(self.present()) };
@@ -334,7 +335,8 @@ mod tests {
 
     fn file(version: u64, size: u64, chunks: u64, dirty: u64) -> Result<Fragment> {
         let attributes = Iatt { mode: 0o100_644, size: chunks * 512, ..Iatt::default() };
-        let (version, dirty) = ([version, 0], [dirty, 0]);
+        let version = [version, 0];
+        let dirty = [dirty, 0];
         Ok(Fragment { attributes, version, has_version: true, dirty, size, ..Fragment::default() })
     }
 

@@ -76,7 +76,8 @@ impl Journal {
             debug_assert!((1..=EXTENT_STRIPES_MAX).contains(&(stripes.end - stripes.start)), "{stripes:?}");
             debug_assert!(!self.extents.iter().any(|it| overlap(&it.stripes, stripes)), "two writes overlap");
         }
-        (self.serial, self.members) = (self.serial.saturating_add(1), members);
+        self.serial = self.serial.saturating_add(1);
+        self.members = members;
         self.extents.extend(extents.into_iter().map(|extent| Extent { serial: self.serial, ..extent }));
         self.serial
     }
@@ -150,11 +151,13 @@ impl Journal {
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let (serial, mask): (u64, u32) = (Xdr::read(from)?, Xdr::read(from)?);
+        let serial: u64 = Xdr::read(from)?;
+        let mask: u32 = Xdr::read(from)?;
         let members: BrickSet = (0..32).filter(|brick| mask >> brick & 1 == 1).collect();
         let mut journal = Self { serial, members, ..Self::default() };
         for _ in 0..u32::read(from)? {
-            let (serial, stripes) = (Xdr::read(from)?, Xdr::read(from)?..Xdr::read(from)?);
+            let serial = Xdr::read(from)?;
+            let stripes = Xdr::read(from)?..Xdr::read(from)?;
             journal.extents.push(Extent { serial, stripes, new: Xdr::read(from)?, old: Xdr::read(from)? });
         }
         for _ in 0..u32::read(from)? {

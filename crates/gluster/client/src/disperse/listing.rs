@@ -145,12 +145,14 @@ impl DisperseSet {
                 empty => empty
                     .insert(self.choose_listing_source(caller, directory.gfid, directory.finished).await?),
             };
-            let (fd, offset) = (source.fd, source.offset);
+            let fd = source.fd;
+            let offset = source.offset;
             let request = |_| Request::ReadDirP(ReadDir { fd, offset, xdata: xdata.clone(), ..*read });
             let answers = self.send(&source.connected, source.brick, caller, request);
             let page = match answers.await.take(source.brick) {
                 Err(Errno::NOTCONN) if directory.returned.len() < NAMES_MAX => {
-                    (directory.source, directory.is_repeating) = (None, true);
+                    directory.source = None;
+                    directory.is_repeating = true;
                     continue;
                 }
                 page => page?,
@@ -161,7 +163,9 @@ impl DisperseSet {
                     return Ok(RawReply::encode(&reply));
                 }
                 self.close_directory(directory.gfid, &source.connected, source.brick, source.fd);
-                (directory.finished, directory.source, directory.is_repeating) = (source.brick, None, true);
+                directory.finished = source.brick;
+                directory.source = None;
+                directory.is_repeating = true;
                 continue;
             };
             source.offset = last.offset;

@@ -187,7 +187,8 @@ impl DisperseSet {
         let target: Target = self.target(gfid);
         let addressed = |brick: usize| target.address(self.numbers[brick], request.clone());
         let (answers, agreed) = self.apply(&[&transaction], Change::Metadata, caller, addressed, key).await;
-        let (reply, size): (RawReply, u64) = (answers.take(agreed?)?, transaction.size());
+        let reply: RawReply = answers.take(agreed?)?;
+        let size: u64 = transaction.size();
         if !transaction.found().is_file() {
             return Ok(reply);
         }
@@ -266,7 +267,8 @@ impl Transaction {
 
     /// The value of `trusted.glusterfs.mdata` on a brick with good metadata. Only a healer can read it.
     async fn stored_times(&self) -> Option<Value<'static>> {
-        let (gfid, sources) = (self.gfid(), self.found().sources(METADATA));
+        let gfid = self.gfid();
+        let sources = self.found().sources(METADATA);
         let list = |_| Request::GetXattr(GetXattr { gfid, ..GetXattr::default() });
         let answers = self.set().send(self.connected(), sources, &healer_caller(), list).await;
         answers.decoded::<Reply<'_, Values<'_>>>().iter().find_map(|(_, reply)| {

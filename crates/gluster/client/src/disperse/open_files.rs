@@ -158,7 +158,8 @@ impl DisperseSet {
         fds: impl IntoIterator<Item = (usize, i64)>,
     ) {
         for (brick, fd) in fds {
-            let (number, descriptor) = (self.numbers[brick], (connected.connections[brick], fd));
+            let number = self.numbers[brick];
+            let descriptor = (connected.connections[brick], fd);
             if file.fd(number) == ANONYMOUS_FD {
                 file.state.lock().descriptors.insert(number, descriptor);
             } else {
@@ -185,10 +186,12 @@ impl DisperseSet {
     }
 
     pub(super) async fn open(self: &Arc<Self>, caller: &Caller<'_>, open: &Open<'_>) -> Result<RawReply> {
-        let (connection, flags) = (self.connection(), brick_flags(open.flags));
+        let connection = self.connection();
+        let flags = brick_flags(open.flags);
         let new_file = || self.new_file((open.gfid, caller, open.flags), &self.snapshot(), []);
         let mut file = new_file();
-        let (all, needed) = (self.all(), self.data_bricks());
+        let all = self.all();
+        let needed = self.data_bricks();
         let mut answers = self.open_on(&file, all, caller, flags).await;
         if answers.require(needed) == Err(Errno::ACCES) && open.flags & O_ACCMODE == O_WRONLY {
             // The caller may write but not read. Only this layer reads through the descriptors.

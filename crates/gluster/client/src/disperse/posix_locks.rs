@@ -25,7 +25,9 @@ impl DisperseSet {
         xdata: &Dict<'_>,
     ) -> Answers {
         let request = |brick: usize| {
-            let (gfid, fd, range) = (file.gfid(), file.fd(self.numbers[brick]), range.clone());
+            let gfid = file.gfid();
+            let fd = file.fd(self.numbers[brick]);
+            let range = range.clone();
             Request::Lk(Lk { gfid, fd, command, kind: range.kind, range, xdata: xdata.clone() })
         };
         self.send(&self.snapshot(), bricks, caller, request).await
@@ -64,7 +66,8 @@ impl DisperseSet {
                 let held: Vec<LockRange<'static>> =
                     self.files.of(lock.gfid).iter().flat_map(|file| file.locks()).collect();
                 for step in rollback(&held, &range) {
-                    let (granted, command) = (answers.succeeded(), LockCommand::Set as u32);
+                    let granted = answers.succeeded();
+                    let command = LockCommand::Set as u32;
                     self.send_posix_lock(&file, granted, caller, command, &step, &Dict::default()).await;
                 }
             }
@@ -92,22 +95,24 @@ impl DisperseSet {
     pub(super) async fn retake_locks(&self, file: &OpenFile, holders: BrickSet, reopened: BrickSet) {
         let is_exclusive = holders.len() >= self.data_bricks();
         let xdata = retake_xdata(is_exclusive);
-        for range in file.locks().iter().filter(|_| !reopened.is_empty()) {
-            let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
-            let mut refusing = reopened;
-            for _ in 0..RETAKE_ATTEMPTS {
-                let answers = self
-                    .send_posix_lock(file, refusing, &caller, LockCommand::Set as u32, range, &xdata)
-                    .await;
-                refusing = answers.failed_with(Errno::AGAIN);
-                if refusing.is_empty() {
-                    break;
+        if !reopened.is_empty() {
+            for range in file.locks().iter() {
+                let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
+                let mut refusing = reopened;
+                for _ in 0..RETAKE_ATTEMPTS {
+                    let answers = self
+                        .send_posix_lock(file, refusing, &caller, LockCommand::Set as u32, range, &xdata)
+                        .await;
+                    refusing = answers.failed_with(Errno::AGAIN);
+                    if refusing.is_empty() {
+                        break;
+                    }
+                    let _ = self.transport.sleep(RETAKE_PAUSE).await;
                 }
-                let _ = self.transport.sleep(RETAKE_PAUSE).await;
-            }
-            let is_doubtful = self.options.has_strict_locks || !refusing.is_empty();
-            if is_doubtful && !is_exclusive {
-                file.lose_locks();
+                let is_doubtful = self.options.has_strict_locks || !refusing.is_empty();
+                if is_doubtful && !is_exclusive {
+                    file.lose_locks();
+                }
             }
         }
     }

@@ -75,7 +75,8 @@ impl Transaction {
         let offset = stripes.start * CHUNK_BYTES as u64;
         let length = (stripes.end - stripes.start) as usize * CHUNK_BYTES;
         let request = |brick: usize| {
-            let (gfid, fd) = (target.gfid(), target.fd(self.set().numbers[brick]));
+            let gfid = target.gfid();
+            let fd = target.fd(self.set().numbers[brick]);
             Request::Read(Read { gfid, fd, offset, size: length as u32, ..Read::default() })
         };
         let answers = self.set().send(self.connected(), bricks, caller, request).await;
@@ -98,7 +99,8 @@ impl Transaction {
         }
         let order = self.set().read_order(&self.gfid(), good);
         let first: BrickSet = order.into_iter().take(self.set().data_bricks() + 1).collect();
-        let (start, mut untried) = (data.len(), good.difference(first));
+        let start = data.len();
+        let mut untried = good.difference(first);
         let mut fetched = self.fetch_fragments(target, caller, first, stripes).await;
         loop {
             if untried.is_empty() || fetched.require(self.set().data_bricks() + 1).is_ok() {
@@ -125,7 +127,8 @@ impl Transaction {
         if let Some((_, data)) = self.contents().tail.take_if(|(cached, _)| *cached == stripe) {
             return Ok(data);
         }
-        let (stripes, mut data) = (stripe..stripe + 1, Vec::new());
+        let stripes = stripe..stripe + 1;
+        let mut data = Vec::new();
         let (_, findings) = self.decode_stripes(target, &Caller::default(), &stripes, &mut data).await?;
         if findings != Findings::default() {
             Box::pin(self.repair_stripes(&stripes, BrickSet::NONE)).await?;
@@ -136,9 +139,11 @@ impl Transaction {
     /// The first stripe at or after `stripe` that is data, or a hole if `finds_hole`. A stripe is a hole only if
     /// it is one on all good bricks.
     pub(super) async fn seek_stripe(&self, stripe: u64, finds_hole: bool) -> Result<u64> {
-        let (gfid, offset) = (self.gfid(), stripe * CHUNK_BYTES as u64);
+        let gfid = self.gfid();
+        let offset = stripe * CHUNK_BYTES as u64;
         let request = |target: &Target, number: usize| {
-            let (fd, what) = (target.fd(number), finds_hole.into());
+            let fd = target.fd(number);
+            let what = finds_hole.into();
             Request::Seek(Seek { gfid, fd, offset, what, ..Seek::default() })
         };
         let answers = self.send_own(self.require_decodable()?, request).await;
@@ -161,7 +166,8 @@ impl DisperseSet {
         let wanted_end = read.offset.saturating_add(read.size.clamp(1, READ_BYTES_MAX).into());
         let transaction =
             self.join(read.gfid, self.stripes_of(read.offset..wanted_end), Access::Read).await?;
-        let (good, size) = (transaction.require_readable().await?, transaction.size());
+        let good = transaction.require_readable().await?;
+        let size = transaction.size();
         let mut header = ReadReply { xdata: Dict::ABSENT, ..ReadReply::default() };
         if read.offset >= size || read.size == 0 {
             let (_, fragment) = transaction.found().fragments(good).next().ok_or(Errno::IO)?;
@@ -170,7 +176,8 @@ impl DisperseSet {
         }
         // The stripes are decoded into the reply, and its header then overwrites what precedes the offset.
         let end = wanted_end.min(size);
-        let (stripes, mut record) = (self.stripes_of(read.offset..end), RawReply::encode(&header).record);
+        let stripes = self.stripes_of(read.offset..end);
+        let mut record = RawReply::encode(&header).record;
         let (attributes, findings) =
             transaction.decode_stripes(&target, caller, &stripes, &mut record).await?;
         drop(transaction);
@@ -180,8 +187,10 @@ impl DisperseSet {
         }
         ensure(findings.torn.is_empty(), Errno::IO)?;
         header.size = (end - read.offset) as u32;
-        (header.result, header.attributes) = (header.size as i32, self.file_attributes(attributes, size));
-        let (results, mut bytes) = ((read.offset % self.stripe_bytes()) as usize, Vec::new());
+        header.result = header.size as i32;
+        header.attributes = self.file_attributes(attributes, size);
+        let results = (read.offset % self.stripe_bytes()) as usize;
+        let mut bytes = Vec::new();
         header.write(&mut bytes);
         record[results..][..bytes.len()].copy_from_slice(&bytes);
         record.truncate(results + bytes.len() + header.size as usize);
@@ -196,7 +205,8 @@ impl DisperseSet {
     pub(super) async fn seek(self: &Arc<Self>, seek: &Seek<'_>) -> Result<RawReply> {
         let transaction = self.join(seek.gfid, CONTENTS, Access::Read).await?;
         transaction.require_readable().await?;
-        let (size, finds_hole) = (transaction.size(), seek.what == 1);
+        let size = transaction.size();
+        let finds_hole = seek.what == 1;
         ensure(seek.offset < size, Errno::NXIO)?;
         let stripe = transaction.seek_stripe(seek.offset / self.stripe_bytes(), finds_hole).await?;
         match stripe.saturating_mul(self.stripe_bytes()).clamp(seek.offset, size) {

@@ -57,7 +57,8 @@ impl Transaction {
                 verdict.torn.extend(self.contents().journal.torn_within(&stripes));
                 verdict.torn.sort_by_key(|torn| torn.start);
             }
-            let (present, bricks) = (fetched.fragments(), fetched.require(0)?);
+            let present = fetched.fragments();
+            let bricks = fetched.require(0)?;
             let (rewritten, _) = self.rewrite_fragments(verdict, &present, bricks).await;
             self.confirm(Change::Data, rewritten).await?;
             if *is_new {
@@ -74,7 +75,8 @@ impl Transaction {
     /// Records the stripes that too few fragments reach as torn, so that the rest of the file can be used. Nothing
     /// is left of those that no fragment reaches, so they are cut off first.
     async fn tear_unbacked(&self) -> Result<()> {
-        let (stripes, size) = (self.found().unbacked().clone(), self.size());
+        let stripes = self.found().unbacked().clone();
+        let size = self.size();
         let start = stripes.start * self.set().stripe_bytes();
         let what = format!("too few fragments reach bytes {start} to {}", size - 1);
         self.set().report(self.gfid(), self.good(), &what).await;
@@ -93,7 +95,8 @@ impl Transaction {
 
     /// Copies the metadata to the sources that the latest version has left out, before they get that version.
     async fn spread_latest_metadata(&self) -> Result<()> {
-        let (found, bricks) = (self.found(), self.set().numbers.len());
+        let found = self.found();
+        let bricks = self.set().numbers.len();
         let latest = found.version()[METADATA];
         let current = found.select(|it| it.version[METADATA] == latest);
         let Some(members) = version::members(bricks, latest) else { return Ok(()) };

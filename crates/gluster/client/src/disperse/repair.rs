@@ -61,11 +61,14 @@ impl Transaction {
     /// Writes part of a fragment, from chunk `first` on. Returns whether the brick has taken all of it.
     async fn write_chunks(&self, brick: usize, first: u64, bytes: &[u8]) -> bool {
         let target = self.set().writable_target(self.gfid());
-        let (gfid, fd, size) = (target.gfid(), target.fd(self.set().numbers[brick]), bytes.len() as u32);
+        let gfid = target.gfid();
+        let fd = target.fd(self.set().numbers[brick]);
+        let size = bytes.len() as u32;
         let request = |_| {
             Request::Write(Write { gfid, fd, offset: first * CHUNK_BYTES as u64, size, ..Write::default() })
         };
-        let (connected, one) = (self.connected(), BrickSet::one(brick));
+        let connected = self.connected();
+        let one = BrickSet::one(brick);
         let answers =
             self.set().send_with(connected, one, &healer_caller(), &[bytes.to_vec().into()], request).await;
         answers.decoded::<Reply<'_, ()>>().iter().any(|(_, reply)| reply.result as u32 == size)
@@ -134,8 +137,8 @@ impl Transaction {
         let is_new = torn.iter().any(|torn| !self.contents().journal.is_torn(torn));
         torn.iter().for_each(|torn| self.contents().journal.add_torn(torn.clone()));
         if let (true, Some(first), Some(last)) = (is_new, torn.first(), torn.last()) {
-            let (start, end) =
-                (first.start * self.set().stripe_bytes(), last.end * self.set().stripe_bytes());
+            let start = first.start * self.set().stripe_bytes();
+            let end = last.end * self.set().stripe_bytes();
             let what = format!("the fragments of bytes {start} to {} contradict each other", end - 1);
             self.set().report(self.gfid(), self.good(), &what).await;
         }
@@ -144,7 +147,8 @@ impl Transaction {
     /// Checks stripes on all good bricks, repairs those that are outvoted, and copies the stripes to `sinks`,
     /// where they are holes. The caller has claimed the stripes for writing.
     pub(super) async fn repair_stripes(&self, stripes: &Range<u64>, sinks: BrickSet) -> Result<Repaired> {
-        let (set, transaction) = (self.set(), self);
+        let set = self.set();
+        let transaction = self;
         let good = transaction.require_decodable()?;
         let stripes = transaction.within_file(stripes);
         if stripes.is_empty() {
@@ -152,7 +156,8 @@ impl Transaction {
         }
         let fetched = transaction.fetch_own(good, &stripes).await;
         let read = fetched.require(set.data_bricks())?;
-        let (fragments, mut data) = (fetched.fragments(), Vec::new());
+        let fragments = fetched.fragments();
+        let mut data = Vec::new();
         let mut findings = stripes::decode(set.code(), &fragments, transaction.found().is_clean(), &mut data);
         Box::pin(transaction.ask_spare_witnesses(stripes.start, &mut findings, &mut data)).await;
         let Findings { wrong, mut torn } = findings;
@@ -211,7 +216,8 @@ impl Transaction {
 
     /// The data of `stripe`, and the good bricks whose chunks are outvoted.
     async fn decode_with_spare_witnesses(&self, stripe: u64) -> Option<(Vec<u8>, BrickSet)> {
-        let (good, spare) = (self.good(), self.found().spare_witnesses(stripe));
+        let good = self.good();
+        let spare = self.found().spare_witnesses(stripe);
         if spare.is_empty() {
             return None;
         }

@@ -57,8 +57,10 @@ impl Transaction {
 
     /// Removes what a file has beyond its end. The caller has claimed all of its contents.
     pub(super) async fn trim(&self) -> Result<()> {
-        let (size, target) = (self.size(), self.set().writable_target(self.gfid()));
-        let (last, used) = (size / self.set().stripe_bytes(), (size % self.set().stripe_bytes()) as usize);
+        let size = self.size();
+        let target = self.set().writable_target(self.gfid());
+        let last = size / self.set().stripe_bytes();
+        let used = (size % self.set().stripe_bytes()) as usize;
         let is_loose = {
             let contents = self.contents();
             // A torn stripe can only be replaced whole.
@@ -66,7 +68,8 @@ impl Transaction {
         };
         let is_zero = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
         if is_loose && !is_zero(&self.read_stripe(&target, last).await?[used..]) {
-            let (caller, flags) = (&Caller::default(), OpenFlags::NONE);
+            let caller = &Caller::default();
+            let flags = OpenFlags::NONE;
             let writer = WriteContext { target: &target, caller, flags, xdata: &Dict::ABSENT };
             self.write_bytes(&writer, size, &vec![0; self.set().stripe_bytes() as usize - used]).await?;
         }
@@ -99,8 +102,10 @@ impl Transaction {
         {
             let mut contents = self.contents();
             contents.journal.remove_torn(&(self.set().stripes_of(0..size).end..u64::MAX));
-            (contents.has_loose_tail, contents.has_long_fragment) = (true, has_fewer_stripes);
-            (contents.needs_flush, contents.tail) = (true, None);
+            contents.has_loose_tail = true;
+            contents.has_long_fragment = has_fewer_stripes;
+            contents.needs_flush = true;
+            contents.tail = None;
         }
         let clean_up = async {
             self.store_journal().await?;
@@ -118,7 +123,8 @@ impl Transaction {
         let [offset, size] = [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
         let new = vec![crc32c::crc32c(&vec![0; size as usize]); self.set().numbers.len()];
         let request = |brick: usize| {
-            let (gfid, fd) = (self.gfid(), writer.target.fd(self.set().numbers[brick]));
+            let gfid = self.gfid();
+            let fd = writer.target.fd(self.set().numbers[brick]);
             Request::Discard(Discard { gfid, fd, offset, size, ..Discard::default() })
         };
         let extent = Extent { serial: 0, stripes: stripes.clone(), new, old: None };
@@ -173,7 +179,8 @@ impl DisperseSet {
         let end = checked_end(fallocate.offset, fallocate.size)?;
         let target = self.target_of(fallocate.gfid, fallocate.fd)?;
         let transaction = self.join_to_resize(fallocate.gfid).await?;
-        let (old, stripes) = (transaction.size(), self.stripes_of(fallocate.offset..end));
+        let old = transaction.size();
+        let stripes = self.stripes_of(fallocate.offset..end);
         let [offset, size] = [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
         let request = |brick: usize| {
             let fd = target.fd(self.numbers[brick]);
@@ -222,7 +229,8 @@ impl DisperseSet {
         let stripes = self.stripes_of(discard.offset..wanted_end + 1);
         let transaction = self.join(discard.gfid, stripes, Access::Write).await?;
         let size = transaction.size();
-        let (start, end) = (discard.offset.min(size), wanted_end.min(size));
+        let start = discard.offset.min(size);
+        let end = wanted_end.min(size);
         let whole_start = start.next_multiple_of(self.stripe_bytes()).min(end);
         let whole_end = (end - end % self.stripe_bytes()).max(whole_start);
         let writer = WriteContext { target: &target, caller, flags: OpenFlags::NONE, xdata: &Dict::ABSENT };

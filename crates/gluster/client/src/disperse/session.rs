@@ -28,7 +28,8 @@ struct State {
 impl DisperseSet {
     /// The number of the current connection to the set, as [`crate::Transport::connection`] defines it.
     pub fn connection(&self) -> Option<u32> {
-        let (epoch, mut state) = (self.transport.epoch(), self.session.0.lock());
+        let epoch = self.transport.epoch();
+        let mut state = self.session.0.lock();
         if state.epoch != Some(epoch) {
             let is_connected = self.is_served_by(|number| self.transport.connection(number).is_some());
             let has_lost_lock = state.locks.iter().any(|lock| lock.holders().len() < self.data_bricks());
@@ -39,7 +40,8 @@ impl DisperseSet {
                 }
                 self.files.close_all();
             }
-            (state.epoch, state.is_connected) = (Some(epoch), is_connected);
+            state.epoch = Some(epoch);
+            state.is_connected = is_connected;
         }
         debug_assert!(state.is_connected || state.locks.is_empty(), "a lock outlives its connection");
         state.is_connected.then_some(state.generation)

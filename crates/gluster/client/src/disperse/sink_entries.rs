@@ -186,7 +186,8 @@ impl SinkEntry<'_> {
         if attributes.gfid == Gfid::default() || self.discarded.contains(&attributes.gfid) {
             return Need::None;
         }
-        let (inode, enough) = (self.set.health(attributes.gfid).await, self.set.data_bricks());
+        let inode = self.set.health(attributes.gfid).await;
+        let enough = self.set.data_bricks();
         // The good bricks of a directory have all of its inodes, so unreachable ones can add nothing.
         let good = self.transaction.good();
         let unknown = inode.unreachable().filter(|it| good.contains(*it) || !good.contains(self.brick));
@@ -293,8 +294,10 @@ impl SinkEntry<'_> {
 
     /// Gives the name to the `wanted` inode. If the brick lacks the inode, it gets an empty and outdated copy.
     async fn create(&self, wanted: &Iatt) -> Result<(), Errno> {
-        let (parent, name, gfid, mode) =
-            (self.transaction.gfid(), self.name.into(), wanted.gfid, wanted.mode);
+        let parent = self.transaction.gfid();
+        let name = self.name.into();
+        let gfid = wanted.gfid;
+        let mode = wanted.mode;
         let inode = self.health_before_copy(wanted).await?;
         if inode.present().contains(self.brick) && kind(mode) == DIRECTORY {
             return Box::pin(self.move_directory_here(gfid)).await;

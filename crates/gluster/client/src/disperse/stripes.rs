@@ -25,7 +25,8 @@ fn zero_chunks(fragments: &Fragments<'_>, stripe: usize) -> BrickSet {
 
 /// Decodes `fragments`, and returns whether the spare ones agree.
 fn decode_all(code: &Code, fragments: &Fragments<'_>, data: &mut Vec<u8>) -> bool {
-    let (start, (needed, spare)) = (data.len(), fragments.split_at(code.data_bricks()));
+    let start = data.len();
+    let (needed, spare) = fragments.split_at(code.data_bricks());
     code.decode(needed, data);
     spare.iter().all(|(brick, bytes)| code.encode(&data[start..], &[*brick])[0] == *bytes)
 }
@@ -36,14 +37,16 @@ fn decode_all(code: &Code, fragments: &Fragments<'_>, data: &mut Vec<u8>) -> boo
 /// hole, which a power cut leaves where it takes an append's data but not its length: in a clean file every
 /// overwrite was flushed, so the chunks beside a hole are right.
 pub fn decode(code: &Code, fragments: &Fragments<'_>, is_clean: bool, data: &mut Vec<u8>) -> Findings {
-    let (start, mut findings) = (data.len(), Findings::default());
+    let start = data.len();
+    let mut findings = Findings::default();
     if decode_all(code, fragments, data) {
         return findings;
     }
     data.truncate(start);
     let mut torn: Vec<u64> = Vec::new();
     for stripe in 0..fragments[0].1.len() / CHUNK_BYTES {
-        let (holes, start) = (zero_chunks(fragments, stripe), data.len());
+        let holes = zero_chunks(fragments, stripe);
+        let start = data.len();
         let singles = || fragments.iter().map(|(brick, _)| BrickSet::one(*brick));
         let pairs =
             singles().enumerate().flat_map(|(at, one)| singles().take(at).map(move |it| it.union(one)));
@@ -82,7 +85,8 @@ pub fn decode_from(
         fragments.iter().copied().filter(|(it, _)| witnesses.contains(*it)).collect();
     let disputed = decode(code, &chosen, false, data).torn;
     runs(disputed.into_iter().flatten().filter(|stripe| {
-        let (at, mut decoded) = (*stripe as usize, Vec::new());
+        let at = *stripe as usize;
+        let mut decoded = Vec::new();
         let chunks: Vec<(usize, &[u8])> = fragments
             .iter()
             .map(|(brick, bytes)| (*brick, &bytes[at * CHUNK_BYTES..][..CHUNK_BYTES]))

@@ -26,9 +26,11 @@ impl DisperseSet {
         if self.connection().is_none() {
             return receiver;
         }
-        let (lock_owner, groups) = (caller.lock_owner.clone().detach(), caller.groups.clone());
+        let lock_owner = caller.lock_owner.clone().detach();
+        let groups = caller.groups.clone();
         let caller = Caller { lock_owner, groups, ..*caller };
-        let (set, payload) = (Arc::clone(self), self.write_data(&request, payload));
+        let set = Arc::clone(self);
+        let payload = self.write_data(&request, payload);
         let mut task = Box::pin(async move {
             let failure =
                 |Errno(errno)| RawReply::encode(&Reply::<()> { result: -1, errno, ..Reply::default() });

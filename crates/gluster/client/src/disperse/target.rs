@@ -96,13 +96,15 @@ impl Target {
     }
 
     pub fn set_xattr<'a>(&self, number: usize, key: &'a [u8], value: Value<'a>) -> Request<'a> {
-        let (gfid, values) = (self.gfid, Dict::from_iter([(key, value)]));
+        let gfid = self.gfid;
+        let values = Dict::from_iter([(key, value)]);
         self.address(number, Request::SetXattr(SetXattr { gfid, flags: 0, values, xdata: internal_xdata() }))
     }
 
     /// Removes an xattr with REMOVEXATTR's bulk form, which ignores a missing one.
     pub fn remove_xattr<'a>(&self, number: usize, key: &'a [u8]) -> Request<'a> {
-        let (gfid, xdata) = (self.gfid, Dict::from_iter([(key, Value::Uint(0))]));
+        let gfid = self.gfid;
+        let xdata = Dict::from_iter([(key, Value::Uint(0))]);
         self.address(number, Request::RemoveXattr(RemoveXattr { gfid, xdata, ..Default::default() }))
     }
 

@@ -110,7 +110,9 @@ impl Transaction {
             let found = Health::new(fragments, set.data_bricks());
             let contents = Contents::new(&found, set.fragment_bytes(found.size()));
             let marks = Marks { version: found.version(), ..Marks::default() }.into();
-            let (contents, marking, journaling) = (contents.into(), ().into(), ().into());
+            let contents = contents.into();
+            let marking = ().into();
+            let journaling = ().into();
             let set = Arc::clone(set);
             let transaction = Self { set, lock, is_exclusive, found, marks, contents, marking, journaling };
             let found = transaction.found();
@@ -260,7 +262,8 @@ impl Transaction {
         brick: usize,
         request: impl Fn(&Target, usize) -> Request<'r>,
     ) -> Result<()> {
-        let (one, target) = (BrickSet::one(brick), self.set.writable_target(self.gfid()));
+        let one = BrickSet::one(brick);
+        let target = self.set.writable_target(self.gfid());
         let request = |_| request(&target, self.set.numbers[brick]);
         self.set.send(self.connected(), one, &healer_caller(), request).await.take(one).map(drop)
     }
@@ -306,7 +309,8 @@ impl Transaction {
             let good = self.require_decodable()?;
             let members = self.members(change);
             let old = *self.marks.lock();
-            let (mut new, mut dirty) = (old, [0; 2]);
+            let mut new = old;
+            let mut dirty = [0; 2];
             for &counter in change.counters() {
                 // A change of metadata alone does not involve the bricks that are being healed.
                 let wanted = if counter == DATA { members } else { good };
@@ -334,7 +338,8 @@ impl Transaction {
                 return Err(self.abandon(answers.error(self.set.data_bricks())));
             }
             let marks = &mut self.marks.lock();
-            (marks.version, marks.members) = (new.version, new.members);
+            marks.version = new.version;
+            marks.members = new.members;
             marks.check_invariants(&old);
         }
     }

@@ -204,10 +204,14 @@ impl Transaction {
         let fragments = encode(members);
         let overwritten = self.within_file(stripes);
         let extents = self.journal_extents(&overwritten, members, &fragments, old);
-        let (offset, length) = (stripes.start * CHUNK_BYTES as u64, fragments[0].len());
+        let offset = stripes.start * CHUNK_BYTES as u64;
+        let length = fragments[0].len();
         let request = |brick: usize| {
-            let (gfid, fd) = (self.gfid(), writer.target.fd(self.set().numbers[brick]));
-            let (size, flags, xdata) = (length as u32, writer.flags, writer.xdata.clone());
+            let gfid = self.gfid();
+            let fd = writer.target.fd(self.set().numbers[brick]);
+            let size = length as u32;
+            let flags = writer.flags;
+            let xdata = writer.xdata.clone();
             Request::Write(Write { gfid, fd, offset, size, flags, xdata })
         };
         let send = || self.set().send_with(self.connected(), members, writer.caller, &fragments, request);
@@ -295,7 +299,9 @@ impl Transaction {
                 is_restored &= self.rewrite_stripes(*stripe, data, changed).await == changed;
             }
         }
-        if let Some(serial) = serial.filter(|_| is_restored) {
+        if let Some(serial) = serial
+            && is_restored
+        {
             self.contents().journal.finish(serial);
             // On failure the transaction is abandoned, and the journal stays.
             let _ = self.store_journal().await;

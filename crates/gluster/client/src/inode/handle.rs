@@ -129,7 +129,9 @@ impl Handle {
             withheld_flags: OpenFlags::NONE,
             write_time: Weak::new(),
         };
-        let (opened, writer, reopen_lock) = (opened.into(), WriterState::default(), ().into());
+        let opened = opened.into();
+        let writer = WriterState::default();
+        let reopen_lock = ().into();
         let handle = Arc::new(Self {
             inode,
             flags,

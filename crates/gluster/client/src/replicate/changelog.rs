@@ -69,8 +69,8 @@ impl Replicate {
         for (_, answer) in replies.successes() {
             let reply = answer.decode::<Reply<'_, Values<'_>>>();
             let blamed = reply.map_or(self.all(), |(reply, _)| self.blamed_in(&reply.body.values, counter));
-            (verdict.sources, verdict.blamed_by_all) =
-                (verdict.sources.difference(blamed), verdict.blamed_by_all.intersection(blamed));
+            verdict.sources = verdict.sources.difference(blamed);
+            verdict.blamed_by_all = verdict.blamed_by_all.intersection(blamed);
         }
         verdict
     }

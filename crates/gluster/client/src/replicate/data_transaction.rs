@@ -68,12 +68,16 @@ impl DataTransaction {
         let HeldLocks { owner, members: locked, connected, .. } =
             set.lock(vec![data_lock(&set.name, gfid, fds)]).await?;
         let progress = Progress { in_sync: set.all(), ..Progress::default() }.into();
-        let (set, fds, marked, sources) = (Arc::clone(set), fds.clone(), BrickSet::NONE, BrickSet::NONE);
+        let set = Arc::clone(set);
+        let fds = fds.clone();
+        let marked = BrickSet::NONE;
+        let sources = BrickSet::NONE;
         let mut begun = Self { set, gfid, fds, connected, owner, locked, marked, sources, progress };
         // Take the sources from the pre-op: a lookup from before the lock may be outdated.
         let replies = begun.update_changelogs(locked, 1, 0, BrickSet::NONE).await;
         let verdict = begun.set.verdict(&replies, TransactionType::Data);
-        (begun.marked, begun.sources) = (verdict.replied, verdict.sources);
+        begun.marked = verdict.replied;
+        begun.sources = verdict.sources;
         let kept = begun.blame_failed_bricks(&mut *begun.progress.lock().await, begun.marked).await;
         if let Err(errno) = kept {
             begun.post_op_and_unlock(begun.marked).await;
@@ -204,7 +208,9 @@ impl DataTransaction {
     async fn update_changelogs(&self, on: BrickSet, dirty: i32, by: i32, missed: BrickSet) -> Replies {
         let values = self.set.changelog_delta(&[TransactionType::Data], dirty, by, missed);
         let request = |at: usize| {
-            let (gfid, fd, values) = (self.gfid, self.fds[at], values.clone());
+            let gfid = self.gfid;
+            let fd = self.fds[at];
+            let values = values.clone();
             Request::FXattrOp(FXattrOp { gfid, fd, values, ..FXattrOp::default() })
         };
         self.set.call_on(&self.connected, on, &self.owner, &[], request).await

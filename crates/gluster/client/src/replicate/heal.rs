@@ -182,7 +182,9 @@ impl Replicate {
         // A crash can leave a brick with a file's gfid handle but not its name. Heal the name now: no trace
         // of that remains once the file is healed.
         let named = job.members.filter(|at| copies[*at].attributes.nlink > 0);
-        if let Some(member) = named.iter().next().filter(|_| named != job.members) {
+        if let Some(member) = named.iter().next()
+            && named != job.members
+        {
             // Healing the file clears the changelog that shows its right to the name, so wait for a lost brick.
             // After any other failure, only `heal full` repairs the name.
             if Box::pin(self.heal_path(member, gfid)).await == Err(Errno::NOTCONN) {

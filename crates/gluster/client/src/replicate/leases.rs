@@ -86,7 +86,8 @@ impl Replicate {
                 if last.replace(page.offset).is_some_and(|last| last == page.offset || page.offset == 0) {
                     return;
                 }
-                let (number, purpose) = (self.bricks[member].number, CompoundPurpose::Prefetch(&page));
+                let number = self.bricks[member].number;
+                let purpose = CompoundPurpose::Prefetch(&page);
                 let _ = self.transport.call_session(number, caller, purpose).await;
             }
         };

@@ -183,7 +183,8 @@ impl Replicate {
         members: BrickSet,
         lock: &Lock<'a>,
     ) -> Result<HeldLocks<'a>, (Errno, BrickSet)> {
-        let (owner, connected) = (self.owner_for(Some(lock)), self.snapshot_connections());
+        let owner = self.owner_for(Some(lock));
+        let connected = self.snapshot_connections();
         let request = |member| lock.request(LockStep::Try(lock.kind()), member);
         let tried = self.call(members, &owner, &[], request).await;
         let granted = tried.succeeded();

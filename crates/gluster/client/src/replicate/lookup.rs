@@ -237,7 +237,8 @@ impl Replicate {
             return (Err(answers.error()), is_half_made.then_some(LookupMismatch::Name));
         }
         let found = self.combine_lookups(&replies, epoch);
-        let (all, absent) = (self.all(), answers.absent());
+        let all = self.all();
+        let absent = answers.absent();
         let mismatch = if is_half_made || !absent.is_empty() || differ(&replies, all, |found| found.gfid) {
             Some(LookupMismatch::Name)
         } else {
@@ -291,7 +292,8 @@ impl Replicate {
             // If a power cut has taken the directory from the other bricks, its heal brings the name back.
             return Err(Errno::NOTCONN);
         }
-        let (sources, mut replies) = (sources?, self.decode_lookups(&answers)?);
+        let sources = sources?;
+        let mut replies = self.decode_lookups(&answers)?;
         let sources_with_name = bricks_of(&replies).intersection(sources);
         let sources_without_name = answers.absent().intersection(sources);
         if replies.is_empty() {
@@ -411,7 +413,8 @@ impl Replicate {
             let is_stale = |at: &usize| self.is_blamed_by_quorum(replies, TransactionType::Metadata, *at);
             let stale = self.accused(replies, TransactionType::Metadata).filter(is_stale);
             let xdata = replies.iter().map(|(at, reply)| (*at, &reply.xdata));
-            let (is_complete, blamed) = (sources.union(stale) == self.all(), present.difference(sources));
+            let is_complete = sources.union(stale) == self.all();
+            let blamed = present.difference(sources);
             requested = RequestedXattrs::new(self.requested_xattrs, xdata, is_complete).without(blamed);
         }
         let sizes =

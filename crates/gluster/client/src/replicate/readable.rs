@@ -57,7 +57,8 @@ impl Replicate {
         if let Some(known) = known.filter(|known| is_current(known) && !known.is_split_brain()) {
             return Ok(known);
         }
-        let (caller, place) = (Caller::default(), Loc::Inode(inode.gfid));
+        let caller = Caller::default();
+        let place = Loc::Inode(inode.gfid);
         let found = match Box::pin(self.lookup(&caller, place)).await {
             Ok(found) if Box::pin(self.handle_split_brain(&found)).await => {
                 Box::pin(self.lookup(&caller, place)).await

@@ -49,7 +49,8 @@ impl Replicate {
                 Err(Errno::IO) => (members, error) = (members.difference(one), Errno::IO),
                 // A brick loses a removed file that it does not have open, as after an OPEN that the removal has overtaken.
                 Err(errno @ (Errno::NOENT | Errno::STALE)) if inode.is_open() => {
-                    (members, error) = (members.difference(one), error.higher(errno));
+                    members = members.difference(one);
+                    error = error.higher(errno);
                 }
                 answer => return Ok((replica, answer?)),
             }

@@ -34,7 +34,8 @@ impl Replicate {
                 }),
                 other => other,
             };
-            let (one, byte) = (BrickSet::one(*replica), &payload[count..=count]);
+            let one = BrickSet::one(*replica);
+            let byte = &payload[count..=count];
             let probe = match connected {
                 Some(connected) => Box::pin(self.call_on(connected, one, caller, byte, next)).await,
                 None => Box::pin(self.call(one, caller, byte, next)).await,

@@ -110,7 +110,8 @@ impl ArbiterFile<'_> {
 impl Replicate {
     /// Finds the set's file, and creates it if it is missing.
     async fn thin_arbiter_file<'s>(&'s self, arbiter: &ThinArbiter) -> Result<ArbiterFile<'s>> {
-        let (client, name) = (HealerClient::new(&self.transport, arbiter.number), arbiter.file.as_bytes());
+        let client = HealerClient::new(&self.transport, arbiter.number);
+        let name = arbiter.file.as_bytes();
         let mut found = client.lookup(ROOT, name).await;
         if matches!(found, Err(Errno::NOENT)) {
             let xdata = Dict::from_iter([(&b"gfid-req"[..], Value::Gfid(self.transport.new_gfid()))]);
@@ -146,7 +147,9 @@ impl Replicate {
 
     /// Handles a notice that a healer wants this client's lock in `domain`.
     pub fn yield_verdict(&self, domain: &[u8]) {
-        if let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| domain == NOTIFY_DOMAIN.as_bytes()) {
+        if let Some(arbiter) = self.thin_arbiter.as_ref()
+            && domain == NOTIFY_DOMAIN.as_bytes()
+        {
             arbiter.cache.recall();
         }
     }
@@ -183,12 +186,14 @@ impl Replicate {
         }
         let blame = async {
             if let Some(verdict) = arbiter.cache.against(missed) {
-                let (number, owner) = (arbiter.number, self.healer_caller());
+                let number = arbiter.number;
+                let owner = self.healer_caller();
                 let file = ArbiterFile { set: self, number, gfid: verdict.gfid(), owner };
                 return file.under(&verdict, record).await.inspect_err(|_| arbiter.cache.recall());
             }
             let file = self.thin_arbiter_file(arbiter).await?;
-            let (recalls, verdict) = (arbiter.cache.recalls(), Verdict::lock(&file, missed).await);
+            let recalls = arbiter.cache.recalls();
+            let verdict = Verdict::lock(&file, missed).await;
             let both = async {
                 file.add(counts).await?;
                 Ok(record.await)

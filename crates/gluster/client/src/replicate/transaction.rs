@@ -345,12 +345,15 @@ impl LockedTransaction<'_> {
 
     /// Makes the bricks `done` blame those that have not succeeded. Returns the bricks that have recorded that.
     async fn record_missed(self, mut done: BrickSet, request: &Request<'_>, replies: &Replies) -> BrickSet {
-        let (set, transaction) = (self.set, self.transaction);
+        let set = self.set;
+        let transaction = self.transaction;
         let missed = set.all().difference(replies.succeeded());
         let keys: Vec<&str> = missed.iter().map(|brick| set.bricks[brick].pending_key.as_str()).collect();
         for (gfid, name) in &transaction.targets {
-            let (gfid, name) = (Uuid::from_bytes(*gfid), String::from_utf8_lossy(name));
-            let (missed, why) = (keys.join(", "), replies.error());
+            let gfid = Uuid::from_bytes(*gfid);
+            let name = String::from_utf8_lossy(name);
+            let missed = keys.join(", ");
+            let why = replies.error();
             tracing::warn!(%gfid, %name, missed, ?why, "an operation did not reach all bricks; the inode is marked for self-heal");
         }
         // A symbolic link is healed completely with its name. Blaming it would make the healer look for

@@ -101,7 +101,8 @@ impl Replicate {
     /// so clients that write in turns would each wait for the other's idle second.
     pub fn yield_eager_lock(self: &Arc<Self>, inode: &Arc<Inode>, domain: &[u8]) {
         if domain == self.name.as_bytes() {
-            let (set, file) = (Arc::clone(self), Arc::clone(inode));
+            let set = Arc::clone(self);
+            let file = Arc::clone(inode);
             self.transport.spawn(Box::pin(async move { set.release_eager_lock(&file).await }));
         }
     }

@@ -266,8 +266,10 @@ impl Cache {
         sent.inodes.extend(sent.names.iter().filter_map(named));
         sent.names.iter().for_each(|name| self.name_changes.begin(name));
         self.unknown_removals += usize::from(sent.removes_unknown_inode);
-        for gfid in sent.inodes.iter().filter(|_| sent.is_change) {
-            self.activity[gfid].changing += 1;
+        if sent.is_change {
+            for gfid in sent.inodes.iter() {
+                self.activity[gfid].changing += 1;
+            }
         }
     }
 
@@ -278,8 +280,10 @@ impl Cache {
             let touched = sent.inodes.iter().chain(grants.0.iter().map(|grant| &grant.gfid));
             touched.take_while(|_| sent.is_change)
         };
-        for gfid in sent.inodes.iter().filter(|_| sent.is_change) {
-            self.activity[gfid].changing -= 1;
+        if sent.is_change {
+            for gfid in sent.inodes.iter() {
+                self.activity[gfid].changing -= 1;
+            }
         }
         self.unknown_removals -= usize::from(sent.removes_unknown_inode);
         changed().for_each(|gfid| self.edit(gfid, |lease| lease.facts = None));
@@ -303,13 +307,17 @@ impl Cache {
                 None => self.edit(directory, |lease| lease.names().invalidate(name)),
             }
         }
-        for binding in names.0.iter().filter(|_| !sent.is_change) {
-            if is_stated(self, &binding.directory) {
-                self.edit(&binding.directory, |lease| lease.names().set(&binding.name, binding.gfid));
+        if !sent.is_change {
+            for binding in names.0.iter() {
+                if is_stated(self, &binding.directory) {
+                    self.edit(&binding.directory, |lease| lease.names().set(&binding.name, binding.gfid));
+                }
             }
         }
-        for (directory, name) in sent.names.iter().filter(|_| sent.is_flushed_on_reuse) {
-            self.edit(directory, |lease| lease.names().mark_unflushed(name));
+        if sent.is_flushed_on_reuse {
+            for (directory, name) in sent.names.iter() {
+                self.edit(directory, |lease| lease.names().mark_unflushed(name));
+            }
         }
         if let Some(page) = page.as_ref().filter(|page| is_stated(self, &page.directory)) {
             self.edit(&page.directory, |lease| lease.names().add(page));
@@ -351,7 +359,9 @@ impl Cache {
                 self.dropped.insert(grant.gfid, now);
             }
         }
-        while let Some((&gfid, _)) = self.leases.peek_lru().filter(|_| self.bytes > self.bytes_max) {
+        while let Some((&gfid, _)) = self.leases.peek_lru()
+            && self.bytes > self.bytes_max
+        {
             self.remove(&gfid);
             self.dropped.insert(gfid, now);
         }

@@ -67,7 +67,9 @@ impl Names {
     }
 
     pub fn restart_prefetch(&mut self) {
-        (self.prefetched, self.is_complete, self.misses) = (0, false, 0);
+        self.prefetched = 0;
+        self.is_complete = false;
+        self.misses = 0;
     }
 
     pub fn add(&mut self, page: &Page<'_>) {

@@ -84,7 +84,9 @@ mod tests {
     use super::*;
 
     fn file(number: u8, xattr_bytes: usize) -> (Gfid, Facts<'static>) {
-        let (gfid, time, nsec) = ([number; 16], 1_800_000_000 + i64::from(number), 999 * u32::from(number));
+        let gfid = [number; 16];
+        let time = 1_800_000_000 + i64::from(number);
+        let nsec = 999 * u32::from(number);
         let attributes = Iatt {
             gfid,
             ino: u128::from_be_bytes(gfid) as u64,

@@ -54,7 +54,8 @@ impl Sweep {
         if !is_tree && self.expected.pop(&recall.gfid()).is_none() {
             return 0;
         }
-        (self.hits, self.progressed_at) = (self.hits.saturating_add(1), now);
+        self.hits = self.hits.saturating_add(1);
+        self.progressed_at = now;
         match self.hits {
             _ if self.is_announced => TREE_BATCH,
             ..HITS_MIN => 0,

@@ -66,7 +66,8 @@ fn a_lock_goes_to_a_brick_that_has_not_answered_lately() {
 
 #[test]
 fn a_grant_that_its_recall_has_overtaken_is_void() {
-    let (mut session, since) = (Session::default(), LogicalTime::now());
+    let mut session = Session::default();
+    let since = LogicalTime::now();
     let sent = session.send_request(&stat());
     assert_eq!(session.recall(NOW, Recall::Inode(ROOT)), [ROOT]);
     session.return_lease(ROOT);
@@ -157,7 +158,8 @@ fn a_dispersed_inode_is_looked_up_locally_only_outside_transactions() {
     ] {
         let mark = |(key, byte): (&'static str, u8)| (key.as_bytes(), Value::Binary(vec![byte; 16].into()));
         let mut session = Session::default();
-        let (sent, xattrs) = (session.send_request(&stat()), Dict::from_iter(stored.map(mark)));
+        let sent = session.send_request(&stat());
+        let xattrs = Dict::from_iter(stored.map(mark));
         session.receive_facts(sent, Facts { xattrs, has_other_xattrs, ..Facts::default() });
         assert_eq!(session.replies_locally(&lookup), is_local, "{stored:?}");
     }

@@ -52,7 +52,8 @@ impl WriteDelegations {
     pub fn add_request<'a>(&mut self, now: Duration, request: &Request<'a>) -> Option<(Gfid, Request<'a>)> {
         if let Request::Lease(lease) = request {
             let delegation = self.0.entry(lease.gfid).or_default();
-            (delegation.requests, delegation.used_at) = (delegation.requests + 1, now);
+            delegation.requests += 1;
+            delegation.used_at = now;
             return Some((lease.gfid, request.clone()));
         }
         let Request::Write(write) = request else { return None };
@@ -65,7 +66,8 @@ impl WriteDelegations {
     /// Ends the use of a delegation whose lease is to be returned. Returns whether that must wait.
     pub fn postpones_return(&mut self, gfid: &Gfid) -> bool {
         let Some(delegation) = self.0.get_mut(gfid) else { return false };
-        (delegation.is_granted, delegation.is_return_due) = (false, delegation.is_pinned);
+        delegation.is_granted = false;
+        delegation.is_return_due = delegation.is_pinned;
         delegation.is_pinned
     }
 }
@@ -104,7 +106,8 @@ impl Session {
 
     pub(crate) fn pin_granted(&mut self, now: Duration, gfid: &Gfid) {
         if let Some(delegation) = self.writes.0.get_mut(gfid).filter(|it| it.is_granted) {
-            (delegation.is_pinned, delegation.used_at) = (true, now);
+            delegation.is_pinned = true;
+            delegation.used_at = now;
         }
     }
 
@@ -154,7 +157,8 @@ impl Session {
     /// Returns whether this has returned a lease for which the brick is waiting.
     pub(crate) fn unpin(&mut self, gfid: &Gfid) -> bool {
         let Some(delegation) = self.writes.0.get_mut(gfid) else { return false };
-        (delegation.is_pinned, delegation.is_reclaimed) = (false, false);
+        delegation.is_pinned = false;
+        delegation.is_reclaimed = false;
         let is_due = delegation.is_return_due;
         if is_due {
             self.return_lease(*gfid);

@@ -175,7 +175,8 @@ impl Sharding {
     }
 
     async fn write_marker(&self, directory: &Inode, name: &str, geometry: Geometry) -> Result<()> {
-        let (root, name) = (&Caller::default(), name.as_bytes());
+        let root = &Caller::default();
+        let name = name.as_bytes();
         let geometry = Geometry::new(geometry.block_size, geometry.size);
         let Some((marker, _)) = optional(self.volume.lookup(root, directory, name).await)? else {
             // As an internal operation it may use the space that `storage.reserve` keeps free.
@@ -244,7 +245,8 @@ impl Sharding {
         directory: Option<&Inode>,
         survivor: Option<Survivor<'_>>,
     ) -> Result<Outcome> {
-        let (name, delete) = (marker_name(file), Box::pin(self.delete(file, directory, survivor)));
+        let name = marker_name(file);
+        let delete = Box::pin(self.delete(file, directory, survivor));
         let Some(directory) = directory else { return delete.await };
         let marker = (directory.gfid, name.as_bytes());
         self.volume.namespace().with_entry_lock(&self.options.domain, marker, delete).await
@@ -270,7 +272,8 @@ impl Sharding {
         directory: Option<&Inode>,
         survivor: Option<Survivor<'_>>,
     ) -> Result<Outcome> {
-        let (root, name) = (&Caller::default(), marker_name(file));
+        let root = &Caller::default();
+        let name = marker_name(file);
         let removal = self.deleter.lock().removals.get(&file).copied();
         let mut geometry = removal.map(|removal| removal.geometry);
         if let Some(directory) = directory

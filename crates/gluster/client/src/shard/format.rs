@@ -115,7 +115,8 @@ impl Piece {
     /// The part of `range` in block `index`, which must overlap it.
     pub fn of(range: &Range<u64>, block_size: u64, index: u64) -> Self {
         let block = index * block_size;
-        let (start, end) = (range.start.max(block), range.end.min(block + block_size));
+        let start = range.start.max(block);
+        let end = range.end.min(block + block_size);
         Self { index, offset: start - block, length: end - start, position: start - range.start }
     }
 

@@ -183,7 +183,8 @@ impl Sharding {
         old: (&Inode, &[u8]),
         new: (&Inode, &[u8]),
     ) -> Result<()> {
-        let (mut retries, mut seen) = (Retries::default(), None);
+        let mut retries = Retries::default();
+        let mut seen = None;
         while retries.allows_another(seen) {
             let target = optional(self.lookup(caller, new.0, new.1).await)?.map(|found| found.0);
             seen = target.as_ref().map(|target| target.gfid);

@@ -17,7 +17,8 @@ pub(super) struct QuotaState {
 
 impl ShardedFile<'_> {
     pub(super) async fn has_quota(&self) -> bool {
-        let (known, now_s) = (*self.sharding.quota.lock(), self.volume.transport().now().0);
+        let known = *self.sharding.quota.lock();
+        let now_s = self.volume.transport().now().0;
         if let Some(known) = known.filter(|known| known.asked_s == now_s) {
             return known.is_enabled;
         }

@@ -55,7 +55,8 @@ impl ShardedFile<'_> {
     /// read. The hole could otherwise be an append in progress, a truncation, or the deletion of the file.
     pub async fn read(&self, caller: &Caller<'_>, offset: u64, size: u32) -> Result<ReadBytes> {
         let end = offset.saturating_add(size.into());
-        let (mut before, mut attempts): (u64, usize) = (self.hint.size, 1);
+        let mut before: u64 = self.hint.size;
+        let mut attempts: usize = 1;
         if offset < before && self.needs_size_first(end) {
             before = Box::pin(self.base()).await?.geometry.size;
         }
@@ -79,7 +80,8 @@ impl ShardedFile<'_> {
             if after == before || attempts == ATTEMPTS_MAX {
                 return self.assemble(parts, wanted.min(after.saturating_sub(offset))).await;
             }
-            (before, attempts) = (after, attempts + 1);
+            before = after;
+            attempts += 1;
         }
     }
 
@@ -112,7 +114,8 @@ impl ShardedFile<'_> {
     }
 
     pub async fn seek(&self, caller: &Caller<'_>, offset: u64, finds_hole: bool) -> Result<u64> {
-        let (size, block_size) = (self.base().await?.geometry.size, self.hint.block_size);
+        let size = self.base().await?.geometry.size;
+        let block_size = self.hint.block_size;
         ensure(offset < size, Errno::NXIO)?;
         for (count, piece) in pieces(offset..size, block_size).enumerate() {
             let block = piece.index * block_size;

@@ -169,7 +169,8 @@ impl Sharding {
 
     /// Looks up a shard by name. Returns `None` only if every subvolume has said that it lacks it.
     pub(super) async fn lookup_shard(&self, file: Gfid, index: u64) -> Result<Option<(Arc<Inode>, Iatt)>> {
-        let (root, name) = (&Caller::default(), shard_name(file, index));
+        let root = &Caller::default();
+        let name = shard_name(file, index);
         for attempt in 0..ATTEMPTS_MAX {
             let Some(directory) = self.directory(SHARD_DIRECTORY, false).await? else { return Ok(None) };
             match self.volume.lookup_strictly(root, &directory, name.as_bytes()).await {
@@ -314,7 +315,8 @@ impl Sharding {
             // Without the lock, the shard may hold what another client has written since.
             self.volume.check_file_lock(size_lock)?;
         }
-        let (root, name) = (&Caller::default(), shard_name(file, index));
+        let root = &Caller::default();
+        let name = shard_name(file, index);
         match self.volume.unlink(root, &directory, name.as_bytes(), Expected::Anything).await {
             Ok(()) => Ok(Removed { blocks: attributes.blocks, gone: vec![index], kept: Vec::new() }),
             Err(Errno::NOENT) => Ok(Removed::default()),
@@ -384,7 +386,8 @@ impl ShardedFile<'_> {
     /// A shard is resolved again after a reconnect, when a stale brick may have a removed shard. It is also after
     /// each open, because without leases only a lookup shows that another client has left a replica stale.
     fn cached_shard(&self, index: u64) -> Option<Arc<Inode>> {
-        let (opened_at, epoch) = (self.state.opened_at(), self.volume.transport().epoch());
+        let opened_at = self.state.opened_at();
+        let epoch = self.volume.transport().epoch();
         let cache = &mut self.sharding.cache.lock();
         let shard = cache.shards.get(&(self.inode.gfid, index))?;
         (shard.resolved.0 > opened_at && shard.resolved.1 == epoch).then(|| Arc::clone(&shard.inode))
@@ -423,7 +426,8 @@ impl ShardedFile<'_> {
             return Ok(false);
         }
         let directory = self.sharding.directory(SHARD_DIRECTORY, true).await?.ok_or(Errno::IO)?;
-        let (root, name) = (&Caller::default(), shard_name(self.inode.gfid, index));
+        let root = &Caller::default();
+        let name = shard_name(self.inode.gfid, index);
         Ok(self.volume.is_presumed_absent(root, directory.gfid, name.as_bytes()).await)
     }
 
@@ -456,7 +460,8 @@ impl ShardedFile<'_> {
         let name = shard_name(self.inode.gfid, index);
         // Without the lock a truncation could pass, and leave the shard beyond the end of the file.
         self.volume.check_file_lock(lock)?;
-        let (root, xdata) = (&Caller::default(), &Dict::default());
+        let root = &Caller::default();
+        let xdata = &Dict::default();
         let made = self.volume.mknod(root, &directory, name.as_bytes(), 0, (mode, 0), xdata).await;
         match self.sharding.check_directories(made) {
             Err(Errno::EXIST | Errno::NOENT | Errno::STALE) => Ok(None),

@@ -106,7 +106,8 @@ impl FileState {
 
     pub(super) fn note_created(&self, geometry: Geometry) {
         let fields = &mut self.fields.lock();
-        (fields.storage, fields.unsynced.is_tracked) = (Storage::Sharded(geometry), true);
+        fields.storage = Storage::Sharded(geometry);
+        fields.unsynced.is_tracked = true;
     }
 
     pub(super) fn note_opened(&self) {
@@ -235,7 +236,8 @@ impl FileState {
     /// The attributes of the whole file, given those of its base file.
     pub(super) fn attributes(&self, mut base: Iatt, geometry: &Geometry) -> Iatt {
         let delayed = self.delayed();
-        (base.size, base.blocks) = (geometry.size, geometry.blocks.saturating_add_signed(delayed.blocks));
+        base.size = geometry.size;
+        base.blocks = geometry.blocks.saturating_add_signed(delayed.blocks);
         if let Some(time) = delayed.mtime {
             if replaces_mtime(time, (base.mtime, base.mtime_nsec), (base.ctime, base.ctime_nsec)) {
                 (base.mtime, base.mtime_nsec) = time;

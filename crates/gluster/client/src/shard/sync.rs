@@ -61,7 +61,9 @@ impl ShardedFile<'_> {
 
     pub(super) fn start_timer(&self) {
         if let Some(timer) = self.state.request_timer() {
-            let (sharding, inode, hint) = (Arc::clone(self.sharding), Arc::clone(self.inode), self.hint);
+            let sharding = Arc::clone(self.sharding);
+            let inode = Arc::clone(self.inode);
+            let hint = self.hint;
             self.sharding.spawner.spawn(move || sharding.store_later(inode, hint, timer));
         }
     }
@@ -73,7 +75,8 @@ impl ShardedFile<'_> {
         }
         let store = async {
             let _turn = self.state.updating.lock().await;
-            let (mut base, delayed) = (self.base().await?, self.state.delayed());
+            let mut base = self.base().await?;
+            let delayed = self.state.delayed();
             if delayed.blocks != 0 {
                 self.store_size(&mut base, |size| size).await?;
             }
@@ -147,7 +150,8 @@ impl ShardedFile<'_> {
         } else {
             self.sharding.candidates(self.inode.gfid, self.base().await?.geometry.shards()).await?
         };
-        let (root, sync) = (&Caller::default(), &BlockChange::if_present(DataChange::Sync { data_only }));
+        let root = &Caller::default();
+        let sync = &BlockChange::if_present(DataChange::Sync { data_only });
         for batch in indices.chunks(PARALLEL_MAX) {
             all(join_all(batch.iter().map(|index| self.on_block(root, *index, sync))).await)?;
         }

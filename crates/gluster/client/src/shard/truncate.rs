@@ -89,7 +89,8 @@ impl ShardedFile<'_> {
         if !beyond.is_empty() {
             Box::pin(self.discard_shards(caller, locked, beyond)).await?;
         }
-        let (index, length) = (size / old.block_size, size % old.block_size);
+        let index = size / old.block_size;
+        let length = size % old.block_size;
         if index == 0 || length > 0 {
             self.change_block(caller, index, BlockChange::cutting(length, &locked.lock)).await?;
         }
@@ -128,7 +129,8 @@ impl ShardedFile<'_> {
     pub(super) async fn cut_leftovers(&self, caller: &Caller<'_>, locked: &mut SizeLock<'_>) -> Result<()> {
         loop {
             let Geometry { size, block_size, .. } = locked.base.geometry;
-            let (index, length) = (size / block_size, size % block_size);
+            let index = size / block_size;
+            let length = size % block_size;
             let longest: u64 = match index {
                 0 => locked.base.inspection.longest,
                 _ => self.on_block(caller, index, &Measure).await?.map_or(0, |(_, longest)| longest),

@@ -129,8 +129,8 @@ impl ShardedFile<'_> {
         change: impl Fn(Piece) -> BlockChange<'c>,
     ) -> Result<Changed> {
         let change = |piece: Piece| self.change_block(caller, piece.index, change(piece));
-        let (mut pieces, mut least) =
-            (pieces(range.clone(), self.hint.block_size).peekable(), Changed::InPlace);
+        let mut pieces = pieces(range.clone(), self.hint.block_size).peekable();
+        let mut least = Changed::InPlace;
         while pieces.peek().is_some() {
             let batch = all(join_all(pieces.by_ref().take(PARALLEL_MAX).map(&change)).await)?;
             least = batch.into_iter().fold(least, Changed::min);
@@ -226,7 +226,8 @@ impl ShardedFile<'_> {
             };
             self.start_timer();
             self.release_if_contended().await;
-            let (changed, base) = (changed?, base?);
+            let changed = changed?;
+            let base = base?;
             is_filled = changed != Changed::Nothing
                 && range.end <= base.geometry.agreed_size
                 && base.geometry.cuts == self.hint.cuts;
@@ -276,7 +277,8 @@ impl ShardedFile<'_> {
     /// Applies a write that was [buffered](super::buffering). Beyond the first block it takes the size lock even if an
     /// earlier attempt has raised the size, because only that shows that the base file's delegation has lasted.
     pub async fn write_buffered(&self, caller: &Caller<'_>, offset: u64, bytes: Payload<'_>) -> Result<()> {
-        let (range, contents) = (range_at(offset, bytes.len() as u64)?, Contents::Bytes(bytes));
+        let range = range_at(offset, bytes.len() as u64)?;
+        let contents = Contents::Bytes(bytes);
         if range.is_empty() {
             return Ok(());
         }
@@ -324,7 +326,8 @@ impl ShardedFile<'_> {
         what: Allocation,
         (offset, length): (u64, u64),
     ) -> Result<()> {
-        let (mut range, size) = (range_at(offset, length)?, self.base().await?.geometry.size);
+        let mut range = range_at(offset, length)?;
+        let size = self.base().await?.geometry.size;
         match what {
             Allocation::Allocate { keeps_size: true } if range.end > size => {
                 return self.reserve(caller, range, what).await;

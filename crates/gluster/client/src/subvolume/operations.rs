@@ -266,15 +266,19 @@ impl Subvolume {
 
     /// Takes an open file over from the `previous` graph's subvolume, and returns its descriptors and their connections.
     pub async fn adopt(&self, previous: &Self, old: &Handle) -> (Vec<i64>, ConnectionSnapshot) {
-        let (fds, known, mut connected) = (old.fds(), old.connected(), self.snapshot_connections());
+        let fds = old.fds();
+        let known = old.connected();
+        let mut connected = self.snapshot_connections();
         if let Some((set, previous)) = self.disperse_set().zip(previous.disperse_set()) {
             if !set.adopt_file(previous, old.inode.gfid, fds[0]).await {
                 // The next use opens the file again.
-                (connected.epoch, connected.connections) = (0, vec![None]);
+                connected.epoch = 0;
+                connected.connections = vec![None];
             }
             return (fds.to_vec(), connected);
         }
-        let (before, now) = (previous.brick_numbers(), self.brick_numbers());
+        let before = previous.brick_numbers();
+        let now = self.brick_numbers();
         let places = || now.iter().map(|brick| before.iter().position(|other| other == brick));
         connected.connections = places().map(|place| known.connections[place?]).collect();
         // Mark the snapshot stale, so that the file is opened on any new bricks.

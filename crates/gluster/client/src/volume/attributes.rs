@@ -40,7 +40,8 @@ impl SetAttributes {
     /// Makes the changes in a copy of an inode's attributes.
     pub fn apply_to(&self, it: &mut Iatt) {
         it.mode = self.mode.map_or(it.mode, |mode| crate::inode::kind(it.mode) | mode);
-        (it.uid, it.gid) = (self.uid.unwrap_or(it.uid), self.gid.unwrap_or(it.gid));
+        it.uid = self.uid.unwrap_or(it.uid);
+        it.gid = self.gid.unwrap_or(it.gid);
         (it.atime, it.atime_nsec) = self.atime.unwrap_or((it.atime, it.atime_nsec));
         (it.mtime, it.mtime_nsec) = self.mtime.unwrap_or((it.mtime, it.mtime_nsec));
     }
@@ -49,19 +50,26 @@ impl SetAttributes {
         let mut attributes = Iatt::default();
         let mut valid = 0;
         if let Some(mode) = self.mode {
-            (attributes.mode, valid) = (mode, valid | SET_MODE);
+            attributes.mode = mode;
+            valid |= SET_MODE;
         }
         if let Some(uid) = self.uid {
-            (attributes.uid, valid) = (uid, valid | SET_UID);
+            attributes.uid = uid;
+            valid |= SET_UID;
         }
         if let Some(gid) = self.gid {
-            (attributes.gid, valid) = (gid, valid | SET_GID);
+            attributes.gid = gid;
+            valid |= SET_GID;
         }
         if let Some((s, nsec)) = self.atime {
-            (attributes.atime, attributes.atime_nsec, valid) = (s, nsec, valid | SET_ATIME);
+            attributes.atime = s;
+            attributes.atime_nsec = nsec;
+            valid |= SET_ATIME;
         }
         if let Some((s, nsec)) = self.mtime {
-            (attributes.mtime, attributes.mtime_nsec, valid) = (s, nsec, valid | SET_MTIME);
+            attributes.mtime = s;
+            attributes.mtime_nsec = nsec;
+            valid |= SET_MTIME;
         }
         (attributes, valid)
     }
@@ -94,7 +102,9 @@ impl Volume {
         let mut merged = copies.next().ok_or(error)?.clone();
         copies.for_each(|copy| merge(&mut merged, copy));
         if let Some(Ok(owner)) = owner.and_then(|at| results.get(at)) {
-            (merged.mode, merged.uid, merged.gid) = (owner.mode, owner.uid, owner.gid);
+            merged.mode = owner.mode;
+            merged.uid = owner.uid;
+            merged.gid = owner.gid;
         }
         Ok(as_directory(merged))
     }
@@ -153,13 +163,16 @@ impl Volume {
         let now = caller.time.map(|time| (time.s as i64, time.nsec));
         let is_touch = now.is_some() && [changes.atime, changes.mtime] == [now; 2];
         let (attributes, valid) = changes.request();
-        let (attributes, valid) = (&attributes, &(valid | if is_touch { BOTH_NOW } else { 0 }));
+        let attributes = &attributes;
+        let valid = &(valid | if is_touch { BOTH_NOW } else { 0 });
         // Bricks derive the ctime of a change of times themselves.
         let caller = &volume.with_own_timestamp(caller, if has_owner || *valid == 0 { CTIME } else { 0 });
         let set = async |at: usize, attributes: &Iatt| {
             let open = &inode.unlinked_fds();
             let request = |member: usize| {
-                let (gfid, attributes, valid) = (inode.gfid, attributes.clone(), *valid);
+                let gfid = inode.gfid;
+                let attributes = attributes.clone();
+                let valid = *valid;
                 match open {
                     Some(fds) => {
                         let fd = fds[member];
@@ -168,8 +181,8 @@ impl Volume {
                     None => Request::SetAttr(SetAttr { gfid, attributes, valid, ..SetAttr::default() }),
                 }
             };
-            let (subvolume, change) =
-                (&self.subvolumes[at], volume.metadata_transaction(at, inode.gfid, open.as_ref()));
+            let subvolume = &self.subvolumes[at];
+            let change = volume.metadata_transaction(at, inode.gfid, open.as_ref());
             let current = inode.readable(at).map_or(BrickSet::NONE, |readable| readable.metadata);
             let body = |replies: Replies| replies.into_best(current)?.body::<PrePost>();
             if !has_owner || !volume.can_migrate(inode) {

@@ -138,7 +138,9 @@ impl Volume {
         let mut merged = merged.ok_or_else(|| error().unwrap_or(Errno::NOTCONN))?;
         if let Some(Ok(owner)) = layout.heal_source().map(|at| &found[at]) {
             let Iatt { mode, uid, gid, .. } = owner.attributes;
-            (merged.mode, merged.uid, merged.gid) = (mode, uid, gid);
+            merged.mode = mode;
+            merged.uid = uid;
+            merged.gid = gid;
         }
         Ok((layout, merged))
     }

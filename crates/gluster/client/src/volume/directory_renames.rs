@@ -42,7 +42,8 @@ impl<'a> RenameIntent<'a> {
     fn of(found: &'a LookupResult) -> Option<Self> {
         let mut words = found.rename.as_ref()?.split(|byte| *byte == b'/');
         let mut name = || Some((Uuid::try_parse_ascii(words.next()?).ok()?.into_bytes(), words.next()?));
-        let (old, new) = (name()?, name()?);
+        let old = name()?;
+        let new = name()?;
         (old != new).then(|| Self { old, new, replaces: words.next() == Some(b"replaces") })
     }
 }
@@ -84,7 +85,8 @@ impl Volume {
         target: Option<&Inode>,
         names: &HeldNames<'_>,
     ) -> Result<()> {
-        let (gfid, replaces) = (source.gfid, target.is_some());
+        let gfid = source.gfid;
+        let replaces = target.is_some();
         let intent = RenameIntent { old: old.parent_and_name(), new: new.parent_and_name(), replaces };
         let rename = self.rename_at(caller, new.hashed, intent.old, intent.new, target, names);
         if !self.is_distributed() {
@@ -206,10 +208,8 @@ impl Volume {
         };
         let names = optional(names)?.ok_or(Errno::AGAIN)?;
         let end = async {
-            let (ahead, behind) = (
-                self.directory_holders(gfid, intent.new).await?,
-                self.directory_holders(gfid, intent.old).await?,
-            );
+            let ahead = self.directory_holders(gfid, intent.new).await?;
+            let behind = self.directory_holders(gfid, intent.old).await?;
             if !ahead.is_empty() {
                 match self.rename_on(&dht_caller(), &behind, gfid, intent).await {
                     Err(errno @ (Errno::NOTCONN | Errno::IO)) => return Err(errno),

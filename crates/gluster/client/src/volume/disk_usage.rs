@@ -83,7 +83,8 @@ impl Space<'_> {
         let replies = subvolume.call(subvolume.data_members(), &Caller::default(), &[], request).await;
         let bricks = replies.successes().filter_map(|(_, answer)| {
             let StatFs { frsize, blocks, bavail, files, ffree, .. } = answer.body::<StatFs>().ok()?;
-            let (total_bytes, free_bytes) = (blocks.saturating_mul(frsize), bavail.saturating_mul(frsize));
+            let total_bytes = blocks.saturating_mul(frsize);
+            let free_bytes = bavail.saturating_mul(frsize);
             let spare_bytes = free_bytes.saturating_sub(self.options.min_free_disk.of(total_bytes));
             let spare_inodes = match files {
                 // btrfs has no fixed number of inodes.

@@ -101,7 +101,9 @@ impl Volume {
     ) -> Result<(Arc<Handle>, Iatt)> {
         let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |name: &'n [u8], xdata: &Dict<'static>| {
-            let (parent, name, flags) = (parent.gfid, name.into(), flags | O_EXCL);
+            let parent = parent.gfid;
+            let name = name.into();
+            let flags = flags | O_EXCL;
             Request::Create(Create { parent, flags, mode, umask, name, xdata: xdata.clone() })
         };
         let (at, replies) = self.create_entry(caller, parent, (name, FILE), true, extra, request).await?;
@@ -109,7 +111,8 @@ impl Volume {
         for (member, answer) in replies.successes() {
             fds[member] = answer.body::<Created>()?.fd as i64;
         }
-        let (made, connected) = (replies.created, replies.connected.clone().ok_or(Errno::NOTCONN)?);
+        let made = replies.created;
+        let connected = replies.connected.clone().ok_or(Errno::NOTCONN)?;
         let best = replies.into_best(BrickSet::NONE)?;
         let attributes = best.body::<Created>()?.attributes;
         let inode = self.register_new_inode(at, &attributes, made);
@@ -128,7 +131,8 @@ impl Volume {
     ) -> Result<(Arc<Inode>, Iatt)> {
         let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |name: &'n [u8], xdata: &Dict<'static>| {
-            let (parent, name) = (parent.gfid, name.into());
+            let parent = parent.gfid;
+            let name = name.into();
             Request::MkNod(MkNod { parent, dev, mode, umask, name, xdata: xdata.clone() })
         };
         let made = self.create_entry(caller, parent, (name, kind(mode)), false, extra, request).await?;
@@ -146,7 +150,9 @@ impl Volume {
     ) -> Result<(Arc<Inode>, Iatt)> {
         let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |name: &'n [u8], xdata: &Dict<'static>| {
-            let (parent, name, target) = (parent.gfid, name.into(), target.into());
+            let parent = parent.gfid;
+            let name = name.into();
+            let target = target.into();
             Request::SymLink(SymLink { parent, name, umask, target, xdata: xdata.clone() })
         };
         let made = self.create_entry(caller, parent, (name, SYMBOLIC_LINK), false, extra, request).await?;
@@ -217,7 +223,8 @@ impl Volume {
         loop {
             let hashed = self.hashed_subvolume(&layout, name)?;
             let pinned = if self.is_distributed() { Some(self.pin_file(inode, None).await?) } else { None };
-            let (cached, xdata) = (inode.subvolume(), Dict::default());
+            let cached = inode.subvolume();
+            let xdata = Dict::default();
             let link = self.link_on(caller, cached, inode.gfid, parent.gfid, name, &xdata);
             let entry = HashedEntry { parent: parent.gfid, name, hashed };
             let linked = self.create_link_file_at(entry, &layout, inode.gfid, cached, false, link).await;

@@ -150,7 +150,8 @@ impl Volume {
         domain: &'a str,
         inode: &Inode,
     ) -> Result<(FileLock<'a>, Inspection)> {
-        let (gfid, mut fds) = (inode.gfid, inode.unlinked_fds());
+        let gfid = inode.gfid;
+        let mut fds = inode.unlinked_fds();
         for _ in 0..ATTEMPTS_MAX {
             let (at, lock) = match fds.take() {
                 Some(fds) => (fds.subvolume, Lock::Open { domain, gfid, start: 0, fds }),
@@ -198,7 +199,8 @@ impl Volume {
         key: &str,
         update: impl Fn(&RequestedXattrs) -> Result<[u64; N]>,
     ) -> Result<[u64; N]> {
-        let (gfid, fds): (Gfid, Option<&Fds>) = (inode.gfid, seen.fds.as_ref());
+        let gfid: Gfid = inode.gfid;
+        let fds: Option<&Fds> = seen.fds.as_ref();
         let run = async |at: usize| {
             let at = fds.map_or(at, |fds| fds.subvolume);
             let held = if fds.is_none() && self.can_migrate(inode) {
@@ -266,7 +268,8 @@ impl Volume {
         {
             return Ok(found.attributes);
         }
-        let (gfid, first) = (found.attributes.gfid, differences.first().ok_or(Errno::IO)?);
+        let gfid = found.attributes.gfid;
+        let first = differences.first().ok_or(Errno::IO)?;
         let request = |member: usize| {
             // A replica that did not answer the lookup fails this call too, and is blamed.
             let (_, difference) = differences.iter().find(|(other, _)| *other == member).unwrap_or(first);

@@ -97,7 +97,8 @@ impl Volume {
         let has_range = |layout: &Layout, at: usize| layout.ranges[at].is_some_and(HashRange::has_range);
         let is_new_holder = |at: &usize| *at != model && has_range(new, *at) && !has_range(old, *at);
         for at in (0..new.ranges.len()).filter(is_new_holder) {
-            let (model, copy) = (self.inode_on(model, gfid), self.inode_on(at, gfid));
+            let model = self.inode_on(model, gfid);
+            let copy = self.inode_on(at, gfid);
             copy_directory_metadata(model, copy).await?;
         }
         Ok(())
@@ -115,7 +116,8 @@ impl Volume {
         let at = layout.heal_source().or_else(|| found.iter().position(Result::is_ok)).unwrap_or_default();
         let (Ok(model), false) = (&found[at], missing.is_empty()) else { return Ok(()) };
         let record = &model.rename;
-        let (mode, model) = (model.attributes.mode & 0o7777, self.inode_on(at, model.attributes.gfid));
+        let mode = model.attributes.mode & 0o7777;
+        let model = self.inode_on(at, model.attributes.gfid);
         // Without the lock, this would resurrect a directory that is being removed or renamed.
         let hashed = self.hashed_entry((parent, name)).await?.map_or(model.at, |entry| entry.hashed);
         let guard = self.namespace().protect(hashed, parent, name).await?;
@@ -192,7 +194,8 @@ pub(super) async fn replicate_from_mds(
 ) -> Result<bool> {
     let mut applied = None;
     for _ in 0..ATTEMPTS_MAX {
-        let (attributes, xattrs) = (model.lookup().await?.attributes, model.xattrs().await?);
+        let attributes = model.lookup().await?.attributes;
+        let xattrs = model.xattrs().await?;
         let mut timeless = xattrs.clone();
         timeless.remove(MDATA.as_bytes());
         let state = Some((ownership(&attributes), timeless));
@@ -207,7 +210,9 @@ pub(super) async fn replicate_from_mds(
 
 /// The changes that give an inode the owner, group and permissions of `like`.
 pub(super) fn ownership(like: &Iatt) -> SetAttributes {
-    let (mode, uid, gid) = (Some(like.mode & 0o7777), Some(like.uid), Some(like.gid));
+    let mode = Some(like.mode & 0o7777);
+    let uid = Some(like.uid);
+    let gid = Some(like.gid);
     SetAttributes { mode, uid, gid, ..SetAttributes::default() }
 }
 

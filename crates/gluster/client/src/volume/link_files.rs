@@ -204,7 +204,8 @@ impl Volume {
         // The caller owns the link file, so that the caller can rename it in a sticky directory.
         let caller = self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
         let request = |_| {
-            let (name, xdata) = (name.into(), xdata.clone());
+            let name = name.into();
+            let xdata = xdata.clone();
             Request::MkNod(MkNod { parent, mode: LINK_MODE, name, xdata, ..MkNod::default() })
         };
         let change = self.creating_transaction(hashed, (parent, name), (gfid, FILE)).await;

@@ -220,7 +220,9 @@ impl Volume {
                 Err(Errno::NOENT | Errno::STALE) if layout.ranges[cursor.subvolume].is_none() => {}
                 Err(errno) => return Err(errno),
             }
-            (cursor.subvolume, cursor.offset, cursor.open) = (cursor.subvolume + 1, 0, None);
+            cursor.subvolume += 1;
+            cursor.offset = 0;
+            cursor.open = None;
             cursor.cached_up_to.clear();
             if self.is_distributed()
                 && cursor.subvolume == self.subvolumes.len()
@@ -302,7 +304,8 @@ impl Volume {
         directory: &Inode,
         cursor: &mut Cursor,
     ) -> Result<Option<Vec<DirEntry>>> {
-        let (at, gfid) = (cursor.subvolume, directory.gfid);
+        let at = cursor.subvolume;
+        let gfid = directory.gfid;
         let subvolume = &self.subvolumes[at];
         let OpenCopy { member, fd, .. } = match cursor.open {
             Some(open) if open.connection != self.connection_to(at, open.member) => {

@@ -95,7 +95,8 @@ impl Volume {
         let Some(mut at) = layout.hashed_subvolume(name) else {
             return Box::pin(self.search(caller, place)).await;
         };
-        let (hashed, read_s) = (at, self.transport.now().0);
+        let hashed = at;
+        let read_s = self.transport.now().0;
         let elsewhere =
             |has_link| Box::pin(self.lookup_everywhere(caller, (parent.gfid, name), hashed, has_link));
         let mut found = match self.subvolumes[at].lookup(caller, place).await {

@@ -165,7 +165,8 @@ impl Volume {
 
     /// Closes those of `fds` that no open file shares.
     pub(super) async fn close_file(&self, inode: &Inode, fds: &Fds) {
-        let (gfid, subvolume) = (inode.gfid, &self.subvolumes[fds.subvolume]);
+        let gfid = inode.gfid;
+        let subvolume = &self.subvolumes[fds.subvolume];
         let shared = shared_members(inode, fds);
         if let Some(set) = subvolume.replicas() {
             set.release_before_close(inode, fds).await;
@@ -179,7 +180,8 @@ impl Volume {
 
     /// Handles close(2): releases this client's eager lock on the file and the caller's POSIX locks.
     pub(crate) async fn flush(&self, caller: &Caller<'_>, handle: &Handle) -> Result<()> {
-        let (gfid, fds) = (handle.inode.gfid, handle.fds());
+        let gfid = handle.inode.gfid;
+        let fds = handle.fds();
         let subvolume = &self.subvolumes[fds.subvolume];
         subvolume.finish_writes(&handle.inode).await;
         // POSIX: closing any descriptor releases all of the owner's locks on the file.

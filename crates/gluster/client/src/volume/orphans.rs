@@ -59,7 +59,8 @@ impl Volume {
         parent: Gfid,
         name: &[u8],
     ) -> Result<bool> {
-        let (root, mut has_removed) = (&Caller::default(), false);
+        let root = &Caller::default();
+        let mut has_removed = false;
         let link = |_| {
             Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), xdata: internal_xdata() })
         };
@@ -121,7 +122,8 @@ async fn presence_on(subvolume: &Subvolume, gfid: Gfid) -> Result<Presence> {
     let all = BrickSet::first(subvolume.member_count());
     let replies = subvolume.call(all, &Caller::default(), &[], request).await;
     let replied = replies.succeeded().union(replies.absent());
-    let (mut present, mut linked) = (BrickSet::NONE, BrickSet::NONE);
+    let mut present = BrickSet::NONE;
+    let mut linked = BrickSet::NONE;
     for (member, answer) in replies.successes() {
         let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
         if !is_link(&reply.body.pre) || !reply.xdata.contains(LINK) {

@@ -66,11 +66,14 @@ impl Volume {
     ) -> Result<(RawReply, Option<Iatt>)> {
         let subvolume = &self.subvolumes[fds.subvolume];
         let request = |at: usize, command: LockCommand, range: &LockRange<'static>| {
-            let (gfid, command, range) = (handle.inode.gfid, command as u32, range.clone());
+            let gfid = handle.inode.gfid;
+            let command = command as u32;
+            let range = range.clone();
             Request::Lk(Lk { gfid, fd: fds[at], command, kind: range.kind, range, ..Lk::default() })
         };
         let is_unlock = range.kind == LockKind::Unlock as u32;
-        let (mut granted, mut outcome) = (BrickSet::NONE, Err(Errno::NOTCONN));
+        let mut granted = BrickSet::NONE;
+        let mut outcome = Err(Errno::NOTCONN);
         for turn in 0..fds.len() {
             let one = BrickSet::one(if is_unlock { fds.len() - 1 - turn } else { turn });
             let may_block = command != LockCommand::SetWait || granted.is_empty();
@@ -134,10 +137,12 @@ impl Volume {
     }
 
     fn cancel_wait(&self, caller: &Caller<'_>, handle: &Handle, range: &LockRange<'_>) {
-        let (gfid, fds) = (handle.inode.gfid, handle.fds());
+        let gfid = handle.inode.gfid;
+        let fds = handle.fds();
         let name = format!("{INTERRUPT_LOCK}{},{}-{}", range.whence, range.start, range.length);
         let request = |at: usize| {
-            let (name_bytes, name) = (name.len() as u32, name.as_bytes().into());
+            let name_bytes = name.len() as u32;
+            let name = name.as_bytes().into();
             Request::FGetXattr(FGetXattr { gfid, fd: fds[at], name_bytes, name, ..FGetXattr::default() })
         };
         self.subvolumes[fds.subvolume].send(BrickSet::first(fds.len()), caller, request);

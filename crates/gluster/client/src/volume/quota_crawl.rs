@@ -56,7 +56,8 @@ impl Volume {
         let healed = if crawl == QuotaCrawl::Count { self.heal_root_limits().await } else { Ok(()) };
         let brick = HealerClient::new(&self.transport, number);
         crawl.visit(&brick, ROOT).await?;
-        let (mut directories, mut visited): (Vec<Gfid>, u64) = (vec![ROOT], 1);
+        let mut directories: Vec<Gfid> = vec![ROOT];
+        let mut visited: u64 = 1;
         while let Some(parent) = directories.pop() {
             let Some(mut reader) = optional(brick.open_directory(parent).await)? else { continue };
             while let Some(names) = optional(reader.next_names().await)?.flatten() {

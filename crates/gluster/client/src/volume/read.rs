@@ -60,7 +60,8 @@ impl Volume {
                 self.subvolumes[fds.subvolume].read(inode, caller, TransactionType::Data, request).await?;
             let (reply, payload) = answer.decode::<ReadReply<'_>>()?;
             let start = answer.record.len() - payload.len();
-            let (length, seen) = (payload.len().min(reply.size.min(size) as usize), reply.attributes);
+            let length = payload.len().min(reply.size.min(size) as usize);
+            let seen = reply.attributes;
             Ok((ReadBytes { buffer: answer.record, start, length, other_inodes: Vec::new() }, Some(seen)))
         };
         self.at_current_location(inode, read).await
@@ -76,7 +77,9 @@ impl Volume {
         let seek = async |at: usize| {
             let fds = self.fds_on(at, handle).await?;
             let request = |member: usize| {
-                let (gfid, fd, what) = (inode.gfid, fds[member], finds_hole.into());
+                let gfid = inode.gfid;
+                let fd = fds[member];
+                let what = finds_hole.into();
                 Request::Seek(Seek { gfid, fd, offset, what, ..Seek::default() })
             };
             let answer =

@@ -45,7 +45,8 @@ impl Volume {
         new: (&Inode, &[u8]),
         expected: Expected,
     ) -> Result<()> {
-        let (mut retries, mut target) = (Retries::default(), None);
+        let mut retries = Retries::default();
+        let mut target = None;
         while retries.allows_another(target) {
             match self.try_to_rename(caller, old, new, expected, &mut target).await {
                 Err(Errno::AGAIN) => {
@@ -90,7 +91,8 @@ impl Volume {
             Some(target) if !target.is_directory() && source.is_directory() => return Err(Errno::NOTDIR),
             _ => {}
         }
-        let (old, new) = (self.entry(caller, from, old).await?, self.entry(caller, to, new).await?);
+        let old = self.entry(caller, from, old).await?;
+        let new = self.entry(caller, to, new).await?;
         let caller = &self.with_timestamp(caller, CTIME | PARENT_TIMES);
         self.prepare_parent(caller, to, &source).await?;
         if source.is_directory() {
@@ -190,7 +192,8 @@ impl Volume {
         names.sort_unstable();
         names.dedup();
         let locks = names.iter().map(|(directory, name)| Lock::Entry { domain, directory: *directory, name });
-        let (locks, targets) = (locks.collect(), vec![old, new]);
+        let locks = locks.collect();
+        let targets = vec![old, new];
         let change = Transaction { kind: TransactionType::Entry, locks, targets, creates: None };
         let request = |_| rename_request(old, new, xdata.clone());
         let holds_names = || self.namespace().holds(held);
@@ -218,11 +221,13 @@ impl Volume {
             self.confirm_name(caller, new, target).await?;
         }
         self.confirm_layout(new).await?;
-        let (cached, target_subvolume) = (source.subvolume(), target.map(Inode::subvolume));
+        let cached = source.subvolume();
+        let target_subvolume = target.map(Inode::subvolume);
         // Retry as root on EPERM: a rename needs no right to link the file (`protected_hardlinks`), and link
         // files may belong to root. The kernel has already checked the sticky bit.
         let root = &Caller { time: caller.time, ..Caller::default() };
-        let (from, to) = (old.parent_and_name(), new.parent_and_name());
+        let from = old.parent_and_name();
+        let to = new.parent_and_name();
         let rename = async |at| match self.rename_at(caller, at, from, to, target, held).await {
             Err(Errno::PERM) if self.is_distributed() => {
                 Box::pin(self.rename_at(root, at, from, to, target, held)).await

@@ -77,14 +77,17 @@ impl Volume {
         if handle.is_closed() {
             return;
         }
-        let (old, index) = (handle.fds(), handle.inode.subvolume());
+        let old = handle.fds();
+        let index = handle.inode.subvolume();
         let subvolume = &self.subvolumes[index];
-        let (mut known, mut now) = (handle.connected(), subvolume.snapshot_connections());
-        let (mut fds, has_moved) = (old.to_vec(), index != old.subvolume);
+        let mut known = handle.connected();
+        let mut now = subvolume.snapshot_connections();
+        let mut fds = old.to_vec();
+        let has_moved = index != old.subvolume;
         if has_moved {
             // No brick of the new subvolume has the file open yet.
-            (fds, known.connections) =
-                (vec![ANONYMOUS_FD; subvolume.member_count()], vec![None; subvolume.member_count()]);
+            fds = vec![ANONYMOUS_FD; subvolume.member_count()];
+            known.connections = vec![None; subvolume.member_count()];
         } else if known.epoch == now.epoch && !fds.contains(&ANONYMOUS_FD) {
             return;
         }
@@ -110,15 +113,17 @@ impl Volume {
         let may_retake = has_moved || is_exclusive || subvolume.may_retake_locks(holders);
         let xdata = retake_xdata(is_exclusive);
         let mut refusing = BrickSet::NONE;
-        for range in handle.locks().iter().filter(|_| !reconnected.is_empty()) {
-            let bricks = reconnected.difference(refusing);
-            if may_retake {
-                refusing = refusing
-                    .union(self.retake_lock(subvolume, (handle, &fds), bricks, (range, &xdata)).await);
-            }
-            if !may_retake || !is_exclusive && !refusing.is_empty() {
-                handle.lose_locks();
-                break;
+        if !reconnected.is_empty() {
+            for range in handle.locks().iter() {
+                let bricks = reconnected.difference(refusing);
+                if may_retake {
+                    refusing = refusing
+                        .union(self.retake_lock(subvolume, (handle, &fds), bricks, (range, &xdata)).await);
+                }
+                if !may_retake || !is_exclusive && !refusing.is_empty() {
+                    handle.lose_locks();
+                    break;
+                }
             }
         }
         if is_exclusive && !refusing.is_empty() {
@@ -148,7 +153,9 @@ impl Volume {
     ) -> BrickSet {
         let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
         let request = |at: usize| {
-            let (gfid, command, range) = (handle.inode.gfid, LockCommand::Set as u32, range.clone());
+            let gfid = handle.inode.gfid;
+            let command = LockCommand::Set as u32;
+            let range = range.clone();
             Request::Lk(Lk { gfid, fd: fds[at], command, kind: range.kind, range, xdata: xdata.clone() })
         };
         for _ in 0..RETAKE_ATTEMPTS {

@@ -22,7 +22,8 @@ impl Retries {
         if std::mem::replace(&mut self.target, target) == target {
             self.repeats += 1;
         } else {
-            (self.races, self.repeats) = (self.races + 1, 1);
+            self.races += 1;
+            self.repeats = 1;
         }
         self.repeats <= ATTEMPTS_MAX && self.races <= RACES_MAX
     }

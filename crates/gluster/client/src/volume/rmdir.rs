@@ -182,7 +182,8 @@ impl Volume {
         gfid: Gfid,
     ) -> Result<()> {
         self.subvolumes[at].name_removed_directory(&mut request.xdata, gfid);
-        let (parent, name) = (request.parent, &request.name);
+        let parent = request.parent;
+        let name = &request.name;
         let domain = self.subvolumes[at].name();
         let mut change = self.entry_transaction(at, parent, name);
         // Also lock all entries of the directory itself. All clients lock in gfid order.

@@ -215,7 +215,8 @@ impl<'v> SplitBrainAdmin<'v> {
         if name != STATUS || self.replicated_holders(inode).is_empty() {
             return Ok(None);
         }
-        let (mut split, mut choices) = ([false; 2], Vec::new());
+        let mut split = [false; 2];
+        let mut choices = Vec::new();
         for set in self.replicated_holders(inode) {
             if let Some((own, bricks)) = set.split_brain_status(inode.gfid).await? {
                 split = [split[0] || own[0], split[1] || own[1]];
@@ -225,7 +226,8 @@ impl<'v> SplitBrainAdmin<'v> {
         if choices.is_empty() {
             return Ok(Some(b"The file is not under data or metadata split-brain".to_vec()));
         }
-        let ([data, metadata], choices) = (split.map(|it| if it { "yes" } else { "no" }), choices.join(","));
+        let [data, metadata] = split.map(|it| if it { "yes" } else { "no" });
+        let choices = choices.join(",");
         Ok(Some(
             format!("data-split-brain:{data}    metadata-split-brain:{metadata}    Choices:{choices}").into(),
         ))

@@ -154,7 +154,8 @@ impl<'a> SubvolumeInode<'a> {
     }
 
     pub async fn set_times(self, like: &Iatt) -> Result<()> {
-        let (atime, mtime) = (Some((like.atime, like.atime_nsec)), Some((like.mtime, like.mtime_nsec)));
+        let atime = Some((like.atime, like.atime_nsec));
+        let mtime = Some((like.mtime, like.mtime_nsec));
         self.set(SetAttributes { atime, mtime, ..SetAttributes::default() }).await
     }
 

@@ -84,7 +84,8 @@ impl Volume {
     /// file size that the writer saw.
     pub(crate) async fn finish_append(&self, handle: &Handle, offset: u64, bytes: &[u8]) -> Result<bool> {
         let fds = self.current_fds(handle).await?;
-        let (gfid, subvolume) = (handle.inode.gfid, &self.subvolumes[fds.subvolume]);
+        let gfid = handle.inode.gfid;
+        let subvolume = &self.subvolumes[fds.subvolume];
         let sources = subvolume.readable(&handle.inode).await?.data;
         let mut reached = BrickSet::NONE;
         for member in sources.iter() {
@@ -95,7 +96,9 @@ impl Volume {
         if reached.is_empty() {
             return Ok(false);
         }
-        let (size, flags, missed) = (bytes.len() as u32, handle.flags, sources.difference(reached));
+        let size = bytes.len() as u32;
+        let flags = handle.flags;
+        let missed = sources.difference(reached);
         let request =
             |at: usize| Request::Write(Write { gfid, fd: fds[at], offset, size, flags, ..Write::default() });
         let caller = self.with_timestamp(&Caller::default(), CTIME | MTIME);
@@ -109,10 +112,12 @@ impl Volume {
         start: u64,
         bytes: &[u8],
     ) -> Result<bool> {
-        let (one, mut tail) = (BrickSet::one(member), Vec::new());
+        let one = BrickSet::one(member);
+        let mut tail = Vec::new();
         while tail.len() < APPENDED_BYTES_MAX {
             // The handle itself may be write-only.
-            let (fd, offset) = (gluster_format::fop::ANONYMOUS_FD, start + tail.len() as u64);
+            let fd = gluster_format::fop::ANONYMOUS_FD;
+            let offset = start + tail.len() as u64;
             let request =
                 |_| Request::Read(Read { gfid, fd, offset, size: SEARCH_READ_BYTES, ..Read::default() });
             let answer =
@@ -135,11 +140,13 @@ impl Volume {
         is_known: impl Fn(&Gfid) -> bool,
     ) -> Result<bool> {
         let caller = &self.with_timestamp(&Caller::default(), CTIME | PARENT_TIMES);
-        let (old, new) = (self.entry(caller, from, old).await?, self.entry(caller, to, new).await?);
+        let old = self.entry(caller, from, old).await?;
+        let new = self.entry(caller, to, new).await?;
         for subvolume in self.subvolumes.iter().filter(|subvolume| subvolume.member_count() > 1) {
             rename_on_laggards(subvolume, caller, &old, &new).await?;
         }
-        let (old_copies, new_copies) = (self.copies_of_name(&old).await?, self.copies_of_name(&new).await?);
+        let old_copies = self.copies_of_name(&old).await?;
+        let new_copies = self.copies_of_name(&new).await?;
         let is_source =
             |(_, found): &&(usize, LookupResult)| !found.is_link_file() && is_known(&found.attributes.gfid);
         // Once the old name is gone, the new name's hashed subvolume identifies the inode, unless its link
@@ -153,7 +160,8 @@ impl Volume {
         let is_same = |(_, found): &&(usize, LookupResult)| found.attributes.gfid == gfid;
         let Some((has, _)) = new_copies.iter().filter(is_same).find(is_source) else { return Ok(false) };
         if is_directory(&source.attributes) {
-            let (from, to) = (old.parent_and_name(), new.parent_and_name());
+            let from = old.parent_and_name();
+            let to = new.parent_and_name();
             for (at, _) in old_copies.iter().filter(is_same) {
                 optional(self.rename_at(caller, *at, from, to, None, &[]).await)?;
             }
@@ -196,7 +204,8 @@ async fn rename_on_laggards(
         let replies = subvolume.call(held.members, caller, &[], request).await;
         replies.successes().filter_map(|(at, it)| Some((at, it.body::<PrePost>().ok()?.pre.gfid))).collect()
     };
-    let (old_copies, new_copies) = (gfids(old).await, gfids(new).await);
+    let old_copies = gfids(old).await;
+    let new_copies = gfids(new).await;
     let is_renamed = |gfid: Gfid| new_copies.iter().any(|copy| copy.1 == gfid && !old_copies.contains(copy));
     let lagging = old_copies.iter().filter(|copy| is_renamed(copy.1) && !new_copies.contains(copy));
     let laggards: BrickSet = lagging.map(|(at, _)| *at).collect();

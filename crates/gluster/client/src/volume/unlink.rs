@@ -71,7 +71,8 @@ impl Volume {
         let remove = self.unlink_on(caller, cached, parent, name, Dict::default());
         let Some(hashed) = hashed else { return remove.await.map(|()| true) };
         let locked = async {
-            let (entry, file) = (HashedEntry { parent, name, hashed }, volume.inode_on(cached, inode.gfid));
+            let entry = HashedEntry { parent, name, hashed };
+            let file = volume.inode_on(cached, inode.gfid);
             let (is_current, has_name) =
                 join(volume.confirm_layout(&entry), file.has_name(parent, name)).await;
             if !is_current.and(has_name)? {

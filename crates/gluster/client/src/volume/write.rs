@@ -121,7 +121,8 @@ impl Volume {
         change: DataChange<'_>,
         ChangeOptions { is_exact, lock }: ChangeOptions<'_>,
     ) -> Result<PrePost> {
-        let (gfid, flags) = (inode.gfid, handle.map_or(OpenFlags::NONE, |handle| handle.flags));
+        let gfid = inode.gfid;
+        let flags = handle.map_or(OpenFlags::NONE, |handle| handle.flags);
         let with_exactness = |mut xdata: Dict<'static>| {
             xdata.pairs.extend(is_exact.then(|| (ATOMIC_UPDATE_KEY.as_bytes().into(), Value::Uint(4))));
             xdata

@@ -131,7 +131,8 @@ impl Volume {
         at: usize,
         name: &[u8],
     ) -> Result<RawReply> {
-        let (gfid, name_bytes) = (inode.gfid, name.len() as u32);
+        let gfid = inode.gfid;
+        let name_bytes = name.len() as u32;
         let request =
             |_| Request::GetXattr(GetXattr { gfid, name_bytes, name: name.into(), ..GetXattr::default() });
         self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await
@@ -177,7 +178,9 @@ impl Volume {
         value: Option<&[u8]>,
         flags: u32,
     ) -> Result<()> {
-        if let Some(value) = value.filter(|_| is_split_brain_command(name)) {
+        if let Some(value) = value
+            && is_split_brain_command(name)
+        {
             return Box::pin(self.split_brain().command(inode, name, value)).await;
         }
         if name == FIX_LAYOUT && value.is_some() {
@@ -298,7 +301,8 @@ impl Volume {
         XattrChange { name, value, flags, is_repeated }: XattrChange<'_>,
         held: Option<&HeldLocks<'_>>,
     ) -> Result<Option<Iatt>> {
-        let (gfid, subvolume) = (inode.gfid, &self.subvolumes[at]);
+        let gfid = inode.gfid;
+        let subvolume = &self.subvolumes[at];
         let request = |_| {
             let xdata = self.attributes_xdata();
             match value {

@@ -105,7 +105,8 @@ impl Queue {
 
     /// Has everything flushed now. The receiver completes when the next batch has been.
     pub fn close(&mut self) -> oneshot::Receiver<()> {
-        (self.is_closed, self.flusher) = (true, None);
+        self.is_closed = true;
+        self.flusher = None;
         self.check();
         self.progress()
     }

@@ -184,7 +184,8 @@ impl<'a> Claim<'a> {
 
     /// Returns the claim's capacity, which never shrinks. A directory that the driver has not made gets no limit unless it has one.
     pub fn expand(&self, size: Size) -> Result<i64, Status> {
-        let (id, claim) = (self.id, self.usable()?);
+        let id = self.id;
+        let claim = self.usable()?;
         let unreadable = || failed::<io::Error>(format!("cannot read the limit of {id}"));
         let limit = claim.directory.limit_bytes().map_err(unreadable())?;
         let current = claim.recorded_bytes().map_err(unreadable())?.max(limit.unwrap_or(0));

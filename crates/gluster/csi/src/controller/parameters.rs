@@ -23,7 +23,11 @@ pub struct Parameters {
 impl Parameters {
     /// Reads the parameters for the claim `name`.
     pub fn read(name: &str, given: &Map) -> Result<Self, String> {
-        let (mut pool, mut volume, mut parent, mut mode, mut has_quota) = (None, None, "claims", 0o777, true);
+        let mut pool = None;
+        let mut volume = None;
+        let mut parent = "claims";
+        let mut mode = 0o777;
+        let mut has_quota = true;
         for (key, value) in own_entries(given) {
             let wrong = |expected: &str| format!("the parameter {key} is `{value}`, not {expected}");
             match key {

@@ -52,7 +52,8 @@ impl Controller {
     }
 
     fn snapshot_root(&self, claim: &VolumeId, name: &str) -> Result<Directory, Status> {
-        let (servers, key) = (self.pools.servers(claim.pool())?, format!("snaps/{name}/{}", claim.volume()));
+        let servers = self.pools.servers(claim.pool())?;
+        let key = format!("snaps/{name}/{}", claim.volume());
         VolumeClient::new(servers.hosts(), &format!("/{key}")).root().map_err(|why| match why {
             VolumeError::Unknown => Status::not_found(format!(
                 "snapshot {name} of {} does not exist, or is not activated",

@@ -35,7 +35,8 @@ pub fn copy_settings(files: &Path) -> io::Result<()> {
 
 fn mirror(from: &Path, to: &Path) -> io::Result<()> {
     let copy = |name: &str| {
-        let (wanted, copy) = (read(&from.join(name))?, to.join(name));
+        let wanted = read(&from.join(name))?;
+        let copy = to.join(name);
         copy.parent().map_or(Ok(()), fs::create_dir_all)?;
         match wanted {
             _ if wanted == read(&copy)? => Ok(()),
@@ -69,7 +70,8 @@ pub fn later_release(files: &Path) -> Option<String> {
 /// no daemon runs, and the comparison finds what was lost.
 pub fn install_program(files: &Path, before_change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let install = || {
-        let (current, next) = (files.join("usr"), files.join("usr.other"));
+        let current = files.join("usr");
+        let next = files.join("usr.other");
         let parts = parts()?;
         if parts.iter().all(|(source, name)| have_same_bytes(source, &current.join(name)).unwrap_or(false)) {
             return Ok(());
@@ -107,9 +109,11 @@ fn parts() -> io::Result<Vec<(PathBuf, PathBuf)>> {
 fn have_same_bytes(one: &Path, other: &Path) -> io::Result<bool> {
     use io::BufRead;
     let open = |path| fs::File::open(path).map(|file| io::BufReader::with_capacity(1 << 16, file));
-    let (mut one, mut other) = (open(one)?, open(other)?);
+    let mut one = open(one)?;
+    let mut other = open(other)?;
     loop {
-        let (left, right) = (one.fill_buf()?, other.fill_buf()?);
+        let left = one.fill_buf()?;
+        let right = other.fill_buf()?;
         let bytes = left.len().min(right.len());
         if bytes == 0 || left[..bytes] != right[..bytes] {
             return Ok(left.is_empty() && right.is_empty());
@@ -125,7 +129,8 @@ mod tests {
 
     #[test]
     fn settings_follow_their_source() {
-        let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let from = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
         let key = "etc/ssl/glusterfs.key";
         fs::create_dir_all(from.path().join("etc/ssl")).unwrap();
         for text in [Some("first"), Some("renewed"), None] {

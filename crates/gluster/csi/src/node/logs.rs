@@ -42,7 +42,8 @@ mod tests {
     #[test]
     fn only_the_drivers_large_logs_are_rotated() {
         let directory = tempfile::tempdir().unwrap();
-        let (path, large) = (|name| directory.path().join(name), BYTES_MAX + 1);
+        let path = |name| directory.path().join(name);
+        let large = BYTES_MAX + 1;
         for (name, bytes) in [("csi-a.log", large), ("csi-b.log", 1), ("glusterd.log", large)] {
             File::create(path(name)).unwrap().set_len(bytes).unwrap();
         }

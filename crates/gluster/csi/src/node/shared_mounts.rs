@@ -187,7 +187,8 @@ impl SharedMounts {
     /// Replaces the workers that run an earlier program. Their pods only pause.
     pub fn upgrade_outdated(&self) -> io::Result<()> {
         let upgrade = |name: &String| {
-            let (_hold, directory) = (self.hold_named(name.clone()), self.state.mount(name));
+            let _hold = self.hold_named(name.clone());
+            let directory = self.state.mount(name);
             if !directory.outdated_mark().exists() {
                 return Ok(());
             }

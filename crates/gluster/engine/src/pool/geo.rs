@@ -52,7 +52,8 @@ pub enum GeoChange {
 }
 
 fn recheck(session: &mut Session, id: Uuid) {
-    (session.id, session.origin) = (id, SessionOrigin::Filled);
+    session.id = id;
+    session.origin = SessionOrigin::Filled;
 }
 
 /// A new id that is the same on all servers.
@@ -124,7 +125,8 @@ impl Pool {
             }
             Some(old) if old.secondary_id == new.secondary_id => {
                 recheck(old, new.id);
-                (old.secondary, old.was_read_only) = (secondary.clone(), new.was_read_only);
+                old.secondary = secondary.clone();
+                old.was_read_only = new.was_read_only;
                 new.settings.iter().for_each(|(key, value)| replace(&mut old.settings, key, value));
             }
             Some(old) => *old = new.clone(),

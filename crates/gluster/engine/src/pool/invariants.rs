@@ -106,7 +106,8 @@ mod tests {
 
     /// Host names are unrelated to servers, as they can be in a log entry.
     fn new_brick(rng: &mut Rng) -> NewBrick {
-        let (host, path) = (pick(rng, &["a", "b"]).into(), format!("/{}", rng.u8(..24)));
+        let host = pick(rng, &["a", "b"]).into();
+        let path = format!("/{}", rng.u8(..24));
         NewBrick { server: server(rng), host, path }
     }
 
@@ -117,14 +118,17 @@ mod tests {
         let leaving: Vec<_> = own.iter().filter(|_| rng.bool()).map(ToString::to_string).collect();
         let replicas = rng.bool().then(|| rng.u32(..4));
         let key = pick(rng, &["cluster.brick-multiplex", "nfs.disable", "diagnostics.count-fop-hits"]);
-        let (id, force) = (Uuid::from_u128(rng.u128(..)), rng.bool());
+        let id = Uuid::from_u128(rng.u128(..));
+        let force = rng.bool();
         match rng.u8(..20) {
             0 | 1 => Change::AddPeer(Peer { id: server(rng), names: Vec::new() }),
             2 => Change::RemovePeer { peer: server(rng), keeps_snapshots: force },
             3..6 => {
                 let dispersed = Geometry::Dispersed { disperse_count: 3, redundancy_count: 1 };
                 let geometry = replicas.map_or(dispersed, Geometry::replicated);
-                let (name, user, password) = (volume, String::new(), String::new());
+                let name = volume;
+                let user = String::new();
+                let password = String::new();
                 let new = NewVolume {
                     name,
                     id,
@@ -168,7 +172,8 @@ mod tests {
     }
 
     fn with_volume() -> Pool {
-        let (mut rng, mut pool) = (Rng::with_seed(0), Pool::default());
+        let mut rng = Rng::with_seed(0);
+        let mut pool = Pool::default();
         while pool.volumes.is_empty() {
             let _ = pool.apply(&random_change(&mut rng, &pool));
         }
@@ -179,7 +184,8 @@ mod tests {
     fn random_changes_keep_the_rules() {
         let mut accepted = HashSet::new();
         for seed in 0..100 {
-            let (mut rng, mut pool) = (Rng::with_seed(seed), Pool::default());
+            let mut rng = Rng::with_seed(seed);
+            let mut pool = Pool::default();
             for _ in 0..300 {
                 let change = random_change(&mut rng, &pool);
                 if pool.apply(&change).is_ok() {

@@ -249,7 +249,10 @@ impl Pool {
         let oldest = self.counted_snapshots_of(&new.origin).next().filter(|oldest| oldest.id != new.id);
         let oldest =
             oldest.filter(|it| self.check_not_copied(it.volume.id).is_ok()).map(|it| it.name.clone());
-        if let Some(name) = oldest.filter(|_| is_beyond && is_enabled(&self.options, AUTO_DELETE)) {
+        if let Some(name) = oldest
+            && is_beyond
+            && is_enabled(&self.options, AUTO_DELETE)
+        {
             self.delete_snapshot(&name);
         }
     }

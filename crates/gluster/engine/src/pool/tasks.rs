@@ -71,7 +71,9 @@ pub(super) fn remove_bricks(
         return Ok(());
     }
     let active = volume.bricks.iter().filter(is_selected).find(|brick| !volume.is_decommissioned(brick));
-    if let Some(brick) = active.filter(|_| step == RemovalStep::Commit) {
+    if let Some(brick) = active
+        && step == RemovalStep::Commit
+    {
         return Refusal::new(format!("Brick {brick} is not decommissioned. Use start or force option"));
     }
     // Those bricks have received the files of the ones that are being drained.
@@ -129,7 +131,8 @@ fn check_removal_start(volume: &Volume, reduced_replicas: Option<u32>) -> Result
 /// Validates the brick count (`gd_rmbr_validate_replica_count`). Returns the new replica count if it is
 /// reduced.
 fn check_counts(volume: &Volume, count: usize, wanted: Option<u32>) -> Result<Option<u32>, Refusal> {
-    let (name, have) = (&volume.name, volume.geometry.set_size() as u32);
+    let name = &volume.name;
+    let have = volume.geometry.set_size() as u32;
     let is_whole_sets = count.is_multiple_of(have as usize);
     Refusal::new(match wanted {
         Some(wanted) if !volume.is_replicated() => {

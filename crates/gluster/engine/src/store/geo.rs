@@ -26,8 +26,10 @@ pub fn set_sessions(volume: &mut Volume, sessions: &[Session]) {
             format!("{server}:ssh://{}:{}", session.secondary, session.secondary_id),
         );
     }
-    for key in VOLUME_OPTIONS.iter().filter(|_| !sessions.is_empty()) {
-        volume.options.insert(0, ((*key).to_owned(), "on".to_owned()));
+    if !sessions.is_empty() {
+        for key in VOLUME_OPTIONS.iter() {
+            volume.options.insert(0, ((*key).to_owned(), "on".to_owned()));
+        }
     }
 }
 
@@ -38,8 +40,11 @@ pub fn set_sessions(volume: &mut Volume, sessions: &[Session]) {
 pub fn read_sessions(volume: &Volume) -> Result<Vec<Session>, Refusal> {
     let read = |value: &str| {
         let (address, id) = value.split_once(':')?.1.rsplit_once(':')?;
-        let (secondary, secondary_id) = (Secondary::parse(address)?, Uuid::try_parse(id).ok()?);
-        let (primary, state, origin) = (volume.name.clone(), SessionState::Created, SessionOrigin::TakenOver);
+        let secondary = Secondary::parse(address)?;
+        let secondary_id = Uuid::try_parse(id).ok()?;
+        let primary = volume.name.clone();
+        let state = SessionState::Created;
+        let origin = SessionOrigin::TakenOver;
         let id = Uuid::from_u128(volume.id.as_u128() ^ secondary_id.as_u128());
         Some(Session {
             id,
@@ -85,8 +90,11 @@ pub fn read_session_files(session: &mut Session, status: &str, conf: &str) -> Re
         }
         let refusal = |why: &str| Refusal(format!("{directory}/gsyncd.conf:{number}: {why}"));
         let (key, value) = line.split_once(['=', ':']).ok_or_else(|| refusal("expected NAME = VALUE"))?;
-        let (key, value) = (key.trim().to_ascii_lowercase().replace('_', "-"), value.trim());
-        if let Some(right) = settings::expectation(&key, value).filter(|_| settings::is_implemented(&key)) {
+        let key = key.trim().to_ascii_lowercase().replace('_', "-");
+        let value = value.trim();
+        if let Some(right) = settings::expectation(&key, value)
+            && settings::is_implemented(&key)
+        {
             return Err(refusal(&right));
         }
         session.settings.retain(|(earlier, _)| *earlier != key);

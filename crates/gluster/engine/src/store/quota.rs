@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn both_versions_are_read_and_damage_is_refused() {
-        let (a, b) = (Uuid::from_u128(1), Uuid::from_u128(2));
+        let a = Uuid::from_u128(1);
+        let b = Uuid::from_u128(2);
         let limits = vec![(a, LimitKind::Usage), (b, LimitKind::Objects)];
         let bytes = conf(&QuotaRecord { limits: limits.clone(), ..QuotaRecord::default() });
         assert_eq!(read_conf(&bytes), Ok(limits));

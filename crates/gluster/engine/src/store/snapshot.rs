@@ -37,7 +37,8 @@ pub fn set_field(volume: &mut Volume, key: &str, value: impl ToString) {
 /// The volume of a new snapshot of `origin`, with the id `id` and the copies `bricks`.
 pub fn snapshot_volume(origin: &Volume, id: Uuid, bricks: Vec<Brick>, release: Release) -> Volume {
     let has_lvm = bricks.iter().any(|brick| brick.logical_volume.is_some());
-    let (name, state) = (id.simple().to_string(), VolumeState::Stopped);
+    let name = id.simple().to_string();
+    let state = VolumeState::Stopped;
     let mut volume = Volume { name, id, bricks, state, version: 1, task: None, ..origin.clone() };
     set_sessions(&mut volume, &[]);
     set_field(&mut volume, PARENT, &origin.name);

@@ -27,7 +27,8 @@ pub fn brick(volume: &Volume, brick: &Brick, context: &BrickContext<'_>) -> Stri
 pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, context: &BrickContext<'_>) -> Graph<'a> {
     let set_options = &volume.options;
     let is_on = |key: &str| options::is_on(set_options, key);
-    let (path, id) = (brick.path.as_str(), volume.id.to_string());
+    let path = brick.path.as_str();
+    let id = volume.id.to_string();
     let index = volume.bricks.iter().position(|other| other.id == brick.id).unwrap_or_default();
     let mut graph = Graph::new(volume);
 
@@ -110,7 +111,8 @@ pub(super) fn graph<'a>(volume: &'a Volume, brick: &Brick, context: &BrickContex
 
 /// Generates the volfile of GlusterFS's snapshot daemon, which admits the same clients as the bricks.
 pub fn snapshot_daemon(volume: &Volume, bind_address: Option<&str>) -> String {
-    let (mut graph, name) = (Graph::new(volume), format!("snapd-{}", volume.name));
+    let mut graph = Graph::new(volume);
+    let name = format!("snapd-{}", volume.name);
     graph.add("features/snapview-server", &[("volname", &volume.name)]);
     graph.add("performance/io-threads", &[]);
     graph.add_as("debug/io-stats", &name, &[]);

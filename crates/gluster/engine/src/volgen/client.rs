@@ -82,7 +82,8 @@ pub fn rebalance(volume: &Volume) -> String {
 pub fn quota_daemon(volumes: &[&Volume]) -> String {
     let mut volumes = volumes.to_vec();
     volumes.sort_by_key(|volume| &volume.name);
-    let (mut top, mut text) = (Node::new("quotad", "features/quotad"), String::new());
+    let mut top = Node::new("quotad", "features/quotad");
+    let mut text = String::new();
     for volume in volumes {
         let mut graph = Graph::new(volume);
         graph.add_protocol_clients(Trust::Trusted);
@@ -150,7 +151,8 @@ impl Graph<'_> {
 
     /// Adds `features/snapview-client`, with a client for GlusterFS's snapshot daemon on the volfile server.
     fn add_snapshot_view(&mut self, trust: Trust) {
-        let (name, below) = (&self.volume.name, self.nodes.last().map(|node| node.name.clone()));
+        let name = &self.volume.name;
+        let below = self.nodes.last().map(|node| node.name.clone());
         self.add_protocol_client(format!("{name}-snapd-client"), None, &format!("snapd-{name}"), trust);
         self.add("features/snapview-client", &[]).subvolumes.splice(0..0, below);
     }
@@ -184,7 +186,8 @@ impl Graph<'_> {
         if !volume.is_redundant() {
             return;
         }
-        let (bricks, kind) = (self.nodes.len(), format!("cluster/{}", volume.geometry.translator()));
+        let bricks = self.nodes.len();
+        let kind = format!("cluster/{}", volume.geometry.translator());
         self.group(&kind, 0..bricks, bricks / volume.subvolume_count(), |number| volume.set_name(number));
         for node in &mut self.nodes[bricks..] {
             match volume.geometry {

@@ -51,7 +51,8 @@ impl Request<'_> {
             Some(Footprint { effect, inode, names: [Some((parent, name)), None] })
         };
         let new = |xdata: &Dict<'_>| Gfid::try_from(xdata.get("gfid-req")?.as_bytes()?).ok();
-        let (unlock, unlock_name) = (LockKind::Unlock as u32, EntryLockCommand::Unlock as u32);
+        let unlock = LockKind::Unlock as u32;
+        let unlock_name = EntryLockCommand::Unlock as u32;
         match self {
             Self::Lookup(r) if r.name.is_empty() => inode(Inspects, r.gfid),
             Self::Lookup(r) => name(Inspects, None, r.parent, &*r.name),

@@ -135,7 +135,8 @@ impl Transfer<'_> {
         let is_zero: Vec<bool> = bytes.chunks(HOLE_BYTES).map(|part| part == &[0; HOLE_BYTES][..]).collect();
         let mut start: usize = 0;
         for run in is_zero.chunk_by(|a, b| a == b) {
-            let (offset, end) = (block.start + start as u64, bytes.len().min(start + run.len() * HOLE_BYTES));
+            let offset = block.start + start as u64;
+            let end = bytes.len().min(start + run.len() * HOLE_BYTES);
             if run[0] {
                 self.clear(offset..block.start + end as u64).await?;
             } else {

@@ -225,7 +225,8 @@ impl Mirror<'_> {
             }
         };
         let gfids: BTreeSet<Gfid> = public.iter().map(|(parent, _)| *parent).collect();
-        let (mut parents, mut ancestors) = (BTreeMap::new(), BTreeMap::new());
+        let mut parents = BTreeMap::new();
+        let mut ancestors = BTreeMap::new();
         let found = self.each(gfids, find).await?;
         let shared = found.iter().filter_map(|(gfid, found)| match found.clone() {
             Ok([Some(primary), Some(secondary)]) => Some((*gfid, Pair { primary, secondary })),

@@ -50,7 +50,8 @@ impl Mirror<'_> {
 
     /// Does nothing unless the name is free on the secondary, and still leads to `gfid` on the primary.
     async fn create_directory(&self, name: &Name, gfid: Gfid) -> Result<Option<Pair>> {
-        let (parent, name) = (&name.parent, &name.entry.1);
+        let parent = &name.parent;
+        let name = &name.entry.1;
         let meanings = self.meanings(parent, name).await?;
         let primary = match (&meanings.wanted, &meanings.present) {
             (Some((wanted, _)), None) if wanted.gfid == gfid => Arc::clone(wanted),

@@ -189,7 +189,8 @@ impl Connection {
             }
             (None, _) => return receiver,
         };
-        (state.xid, state.calls) = (xid, state.calls + u64::from(!is_bare));
+        state.xid = xid;
+        state.calls = state.calls + u64::from(!is_bare);
         state.waiting.insert(xid, (sender, sent));
         self.write(state, &bytes, payload);
         receiver
@@ -229,7 +230,8 @@ impl Connection {
     fn drain(self: &Arc<Self>, state: &mut State) {
         if !state.is_copying && !state.outbox.is_empty() && self.copiers.take(state.outbox.len()) {
             state.is_copying = true;
-            let (this, outbox) = (Arc::clone(self), std::mem::take(&mut state.outbox));
+            let this = Arc::clone(self);
+            let outbox = std::mem::take(&mut state.outbox);
             self.copiers.run(move || this.copy(outbox));
         }
         if !state.is_copying
@@ -259,7 +261,8 @@ impl Connection {
             }
         };
         let state = &mut *state;
-        (state.outbox, state.is_copying) = (outbox, false);
+        state.outbox = outbox;
+        state.is_copying = false;
         match sent {
             Ok(()) => self.watch_congestion(state),
             Err(why) => self.fail(state, why),
@@ -269,7 +272,8 @@ impl Connection {
     /// Marks the connection as failed and drops its leases, which the brick may have revoked already. Waiting
     /// calls are cancelled later by [`Self::close`], after the disconnect has been recorded.
     fn fail(&self, state: &mut State, why: io::Error) {
-        (state.session, state.is_broken) = (None, true);
+        state.session = None;
+        state.is_broken = true;
         state.failure.get_or_insert(why);
         self.socket.shutdown();
         self.reactor.unwatch(self);
@@ -282,9 +286,11 @@ impl Connection {
     pub fn run_timers(self: &Arc<Self>, liveness: &Liveness, heartbeat: Option<Duration>) -> io::Error {
         let mut state = self.state.lock();
         let [mut renewed_at, mut checked_at, mut beaten_at] = [Instant::now(); 3];
-        let (mut silence, mut reported_timeout_s) = (Silence::default(), self.first_ping_timeout_s);
+        let mut silence = Silence::default();
+        let mut reported_timeout_s = self.first_ping_timeout_s;
         loop {
-            let (xid, was_lingering) = (state.xid, state.is_lingering);
+            let xid = state.xid;
+            let was_lingering = state.is_lingering;
             let pause = if was_lingering { Session::LINGER } else { PING_AFTER };
             let is_calm = |state: &mut State| state.failure.is_none() && state.is_lingering == was_lingering;
             self.wakeup.wait_while_for(&mut state, is_calm, pause);

@@ -108,7 +108,9 @@ impl BrickConnections {
         dict.set(ping_timeout::OPTION.as_bytes(), Value::text(ping_timeout_s.to_string()));
         // A thin arbiter's files are in its root, and every call about them has to reach it.
         let has_files = !Graph::is_thin_arbiter(&link.translator);
-        if let Some(path) = self.subdirectory.get().filter(|_| has_files) {
+        if let Some(path) = self.subdirectory.get()
+            && has_files
+        {
             dict.set(SUBDIRECTORY_KEY.as_bytes(), Value::text(path));
         }
         if has_files && self.leasing.get().is_some() {

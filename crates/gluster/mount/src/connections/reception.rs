@@ -22,7 +22,8 @@ impl Reception {
     }
 
     pub fn receive(&self, socket: &Socket) {
-        let (mut inbox, mut records) = (self.inbox.lock(), Vec::new());
+        let mut inbox = self.inbox.lock();
+        let mut records = Vec::new();
         let failure = read(&mut inbox, socket, &mut records).err();
         self.received.lock().extend(records.into_iter().map(Ok).chain(failure.map(Err)));
     }

@@ -10,10 +10,12 @@ use super::liveness::PeerState;
 impl BrickConnections {
     /// Adds the state of the brick connections to the mount's entry in `lockstep status`. No brick is called.
     pub fn describe(&self, mut subject: Subject) -> Subject {
-        let (mut links, mut connected) = (self.all(), 0);
+        let mut links = self.all();
+        let mut connected = 0;
         links.retain(|link| link.was_tried.load(Acquire) && !link.is_removed.load(Acquire));
         for link in &links {
-            let (brick, peer) = (link.brick(), link.liveness.peer());
+            let brick = link.brick();
+            let peer = link.liveness.peer();
             let is_connected = peer == Some(PeerState::Responsive);
             subject.measure_with(&metric::FILESYSTEM_BRICK_CONNECTED, &[("brick", &brick)], is_connected);
             if is_connected {

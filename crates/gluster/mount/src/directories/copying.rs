@@ -37,8 +37,10 @@ struct Copier<'a> {
 impl Directory {
     /// Gives `target` this directory's contents, owner, mode, times and xattrs.
     pub fn copy_into(&self, target: &Self) -> io::Result<()> {
-        let (copier, caller) = (Copier { from: &self.graph, to: &target.graph }, &Caller::default());
-        let (from, to) = (copier.from, copier.to);
+        let copier = Copier { from: &self.graph, to: &target.graph };
+        let caller = &Caller::default();
+        let from = copier.from;
+        let to = copier.to;
         let found = from.run(from.file_system.attributes(caller, &self.inode))?;
         let mut waiting = vec![(
             Original { name: Vec::new(), inode: Arc::clone(&self.inode), found },
@@ -77,10 +79,12 @@ impl Copier<'_> {
         directory: &Arc<Inode>,
         mut visit: impl FnMut(Vec<Original>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (from, caller) = (self.from, &Caller::default());
+        let from = self.from;
+        let caller = &Caller::default();
         let listing = from.run(async { from.file_system.open_dir(Arc::clone(directory)) })?;
         let mut read_all = || {
-            let (mut next, mut has_more) = (0, true);
+            let mut next = 0;
+            let mut has_more = true;
             while has_more {
                 let mut names = Vec::new();
                 has_more = from.run(from.file_system.read_dir(caller, &listing, next, |_, entry| {
@@ -119,7 +123,9 @@ impl Copier<'_> {
 
     /// Copies anything but a directory.
     fn copy_file(&self, file: &Original, parent: &Inode) -> io::Result<Arc<Inode>> {
-        let (from, to, caller) = (self.from, self.to, &Caller::default());
+        let from = self.from;
+        let to = self.to;
+        let caller = &Caller::default();
         let kind = FileType::from_raw_mode(file.found.mode);
         if kind.is_file() {
             let (output, _) = to.run(to.file_system.create(
@@ -152,7 +158,10 @@ impl Copier<'_> {
     }
 
     fn copy_contents(&self, file: &Original, output: &Handle) -> io::Result<()> {
-        let (from, to, caller, size) = (self.from, self.to, &Caller::default(), file.found.size);
+        let from = self.from;
+        let to = self.to;
+        let caller = &Caller::default();
+        let size = file.found.size;
         let input = from.run(from.file_system.open(caller, Arc::clone(&file.inode), OpenFlags::default()))?;
         let has_holes = file.found.blocks.saturating_mul(512) < size;
         let copy = || {
@@ -185,7 +194,10 @@ impl Copier<'_> {
 
     /// The owner comes first, because setting it clears set-ID bits and capabilities.
     fn copy_metadata(&self, original: &Original, copy: &Arc<Inode>) -> io::Result<()> {
-        let (from, to, caller, found) = (self.from, self.to, &Caller::default(), &original.found);
+        let from = self.from;
+        let to = self.to;
+        let caller = &Caller::default();
+        let found = &original.found;
         let set =
             |changes: SetAttributes| to.run(to.file_system.set_attributes(caller, copy, &changes)).map(drop);
         set(SetAttributes { uid: Some(found.uid), gid: Some(found.gid), ..SetAttributes::default() })?;
@@ -197,7 +209,8 @@ impl Copier<'_> {
             to.run(to.file_system.set_xattr(caller, copy, name, Some(value), 0))?;
         }
         let mode = (!FileType::from_raw_mode(found.mode).is_symlink()).then_some(found.mode & 0o7777);
-        let (atime, mtime) = (Some((found.atime, found.atime_nsec)), Some((found.mtime, found.mtime_nsec)));
+        let atime = Some((found.atime, found.atime_nsec));
+        let mtime = Some((found.mtime, found.mtime_nsec));
         set(SetAttributes { mode, atime, mtime, uid: None, gid: None })
     }
 }

@@ -89,7 +89,8 @@ impl Directory {
 
     /// The target of a symbolic link, if that exists.
     pub fn link_target(&self, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let (file_system, caller) = (&self.graph.file_system, Caller::default());
+        let file_system = &self.graph.file_system;
+        let caller = Caller::default();
         self.graph.run(async {
             match absent_as_none(file_system.lookup(&caller, &self.inode, name).await)? {
                 Some((link, _)) => absent_as_none(file_system.read_link(&caller, &link).await),
@@ -127,13 +128,15 @@ impl Directory {
     }
 
     pub fn xattr(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        let (caller, name) = (Caller::default(), name.as_bytes());
+        let caller = Caller::default();
+        let name = name.as_bytes();
         let read = async { absent_as_none(self.graph.file_system.xattrs(&caller, &self.inode, name).await) };
         Ok(self.graph.run(read)?.into_iter().flatten().find(|(key, _)| key == name).map(|(_, value)| value))
     }
 
     pub fn set_xattr(&self, name: &str, value: &[u8]) -> io::Result<()> {
-        let (caller, name) = (Caller::default(), name.as_bytes());
+        let caller = Caller::default();
+        let name = name.as_bytes();
         self.graph.run(self.graph.file_system.set_xattr(&caller, &self.inode, name, Some(value), 0))
     }
 
@@ -204,7 +207,8 @@ impl Directory {
                     self.remove_child(name)?;
                 } else {
                     let unique = uuid::Uuid::from_bytes(child.inode.gfid).to_string();
-                    let (old, new) = ((&*self.inode, name), (&*top.inode, unique.as_bytes()));
+                    let old = (&*self.inode, name);
+                    let new = (&*top.inode, unique.as_bytes());
                     self.graph.run(self.graph.file_system.rename(&Caller::default(), old, new))?;
                 }
                 progress += 1;
@@ -218,7 +222,8 @@ impl Directory {
 
     /// Up to [`BATCH`] names, each with whether it is a directory's.
     async fn first_names(&self) -> Result<Vec<(Vec<u8>, bool)>, Errno> {
-        let (file_system, caller) = (&self.graph.file_system, Caller::default());
+        let file_system = &self.graph.file_system;
+        let caller = Caller::default();
         let listing = file_system.open_dir(Arc::clone(&self.inode))?;
         let mut names = Vec::new();
         let mut has_more = Ok(true);
@@ -235,14 +240,16 @@ impl Directory {
 
     /// Returns the names of the subdirectories, and the number of files removed.
     async fn unlink_files<'n>(&self, names: &'n [(Vec<u8>, bool)]) -> Result<(Vec<&'n [u8]>, usize), Errno> {
-        let (file_system, caller) = (&self.graph.file_system, Caller::default());
+        let file_system = &self.graph.file_system;
+        let caller = Caller::default();
         let unlink = async |(name, is_directory): &'n (Vec<u8>, bool)| match is_directory {
             true => (&name[..], Err(Errno::ISDIR)),
             false => (&name[..], file_system.unlink(&caller, &self.inode, name).await),
         };
         // All calls are awaited, because one that is dropped would keep its locks.
         let outcomes: Vec<_> = stream::iter(names).map(&unlink).buffer_unordered(PARALLELISM).collect().await;
-        let (mut subdirectories, mut removed) = (Vec::new(), 0);
+        let mut subdirectories = Vec::new();
+        let mut removed = 0;
         for (name, outcome) in outcomes {
             match outcome {
                 Err(Errno::ISDIR) => subdirectories.push(name),

@@ -25,7 +25,8 @@ impl VolumeClient {
         name: &str,
         is_wanted: bool,
     ) -> io::Result<OrderReply<'static>> {
-        let (permits, own) = (root.child_or_new(PERMITS, PERMIT_MODE)?, permit(name, is_wanted));
+        let permits = root.child_or_new(PERMITS, PERMIT_MODE)?;
+        let own = permit(name, is_wanted);
         permits.remove_child(permit(name, !is_wanted).as_bytes())?;
         permits.child_or_new(own.as_bytes(), PERMIT_MODE)?;
         let reply = self.await_order(&Order {
@@ -38,7 +39,8 @@ impl VolumeClient {
 
     fn await_order(&self, order: &Order<'_>) -> io::Result<OrderReply<'static>> {
         let server = self.state.lock().servers.first().cloned().ok_or(io::ErrorKind::NotFound)?;
-        let (mut glusterd, deadline) = (Glusterd::connect(&server, PORT, None)?, Instant::now() + TIMEOUT);
+        let mut glusterd = Glusterd::connect(&server, PORT, None)?;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let reply = glusterd.order_snapshot(order).map_err(|why| {
                 io::Error::new(

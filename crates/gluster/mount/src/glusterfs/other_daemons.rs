@@ -60,7 +60,8 @@ pub fn start(matches: &ArgMatches) -> Result<ExitCode, String> {
 
 fn detach(mut command: Command) -> io::Result<u32> {
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let (mut child, started) = (command.spawn()?, Instant::now());
+    let mut child = command.spawn()?;
+    let started = Instant::now();
     while started.elapsed() < START_TIME {
         if let Some(status) = child.try_wait()? {
             return Err(io::Error::other(status.to_string()));

@@ -141,7 +141,9 @@ impl Healer {
     }
 
     fn run(&self) {
-        let (mut pause, mut wait, mut epoch) = (PAUSE_MIN, Duration::ZERO, 0);
+        let mut pause = PAUSE_MIN;
+        let mut wait = Duration::ZERO;
+        let mut epoch = 0;
         while let Some((trigger, volume)) = self.wait(wait, epoch) {
             epoch = self.graph.epoch();
             let has_healed = self.crawl_all(&volume, trigger == CrawlTrigger::Full);
@@ -248,7 +250,8 @@ impl Healer {
     pub fn report(&self) -> Subject {
         let mut total = CrawlStats::default();
         // Replicas on one server find the same files.
-        let (mut split_by_set, mut nameless_by_set) = (BTreeMap::new(), BTreeMap::new());
+        let mut split_by_set = BTreeMap::new();
+        let mut nameless_by_set = BTreeMap::new();
         for (brick, history) in &*self.crawls.lock() {
             let nameless = nameless_by_set.entry(brick.subvolume).or_insert(0);
             *nameless = history.nameless.max(*nameless);

@@ -80,7 +80,9 @@ impl Volumes {
     }
 
     fn follow(&self, healer: &Arc<Healer>, key: &str, text: String) -> Result<(), DaemonError> {
-        let (healer, glusterd, key) = (Arc::downgrade(healer), self.glusterd.clone(), key.to_owned());
+        let healer = Arc::downgrade(healer);
+        let glusterd = self.glusterd.clone();
+        let key = key.to_owned();
         let thread = std::thread::Builder::new().name("volfile".into());
         thread.spawn(move || follow(&healer, &glusterd, &key, text)).map(drop).map_err(DaemonError::Threads)
     }

@@ -84,7 +84,8 @@ pub(super) async fn lookup(
 impl Handler {
     pub(super) fn entry(&self, inode: Arc<Inode>, found: &Iatt) -> EntryOut {
         inode.note_attributes(found);
-        let (gfid, nodeid) = (inode.gfid, self.nodes.register(inode));
+        let gfid = inode.gfid;
+        let nodeid = self.nodes.register(inode);
         self.own_writes.note_revealed(nodeid);
         EntryOut {
             nodeid,
@@ -141,7 +142,8 @@ impl Handler {
         let now = now();
         // The new ctime must equal the times that are set to the present.
         let time = Some(CallTime { s: now.0 as u64, nsec: now.1, changes: 0 });
-        let (caller, changes) = (&Caller { time, ..caller.clone() }, requested_changes(args, now));
+        let caller = &Caller { time, ..caller.clone() };
+        let changes = requested_changes(args, now);
         let is_empty = changes == SetAttributes::default();
         let found = match found.transpose().map_err(to_fuse_errno)? {
             Some(found) if is_empty => found,

@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn only_requests_for_the_closed_file_wait() {
-        let (closing, (unlocked, unlock)) = (Closing::default(), oneshot::channel::<()>());
+        let closing = Closing::default();
+        let (unlocked, unlock) = oneshot::channel::<()>();
         let mut close = Box::pin(closing.run(7, unlock.map(drop)));
         assert!((&mut close).now_or_never().is_none());
         assert!(closing.wait_for(8).now_or_never().is_some());

@@ -74,7 +74,8 @@ impl Handler {
         self.volume().await.resolve(gfid).await.map_err(to_fuse_errno)?;
         // Each migration has threads and connections of its own.
         let _turn = self.migrating.lock().await;
-        let (volfile, (sender, receiver)) = (self.introspection.volfile(), oneshot::channel());
+        let volfile = self.introspection.volfile();
+        let (sender, receiver) = oneshot::channel();
         let thread = std::thread::Builder::new().name("migration".to_owned());
         thread.spawn(move || sender.send(migrate(&volfile, gfid, is_forced))).map_err(|_| Errno::AGAIN)?;
         let outcome = receiver.await.map_err(|_| Errno::IO)?.unwrap_or_else(|why| {

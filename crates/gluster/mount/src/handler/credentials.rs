@@ -209,8 +209,8 @@ impl Handler {
         if let Operation::Rename { new_dir, name, .. } = request.operation
             && new_dir != request.node
         {
-            let (parent, caller) =
-                (self.inode(volume, request.node).await?, with_groups(request, groups.clone()));
+            let parent = self.inode(volume, request.node).await?;
+            let caller = with_groups(request, groups.clone());
             if let Ok((moved, found)) = volume.lookup(&caller, &parent, name.as_bytes()).await
                 && moved.is_directory()
             {

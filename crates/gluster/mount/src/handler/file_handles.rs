@@ -65,7 +65,8 @@ impl Handler {
     }
 
     async fn find_node(&self, volume: &FileSystem, node: u64) -> Result<Arc<Inode>, Errno> {
-        let (root, mut found) = (self.nodes.gfid(ROOT_ID).ok_or(Errno::STALE)?, Err(Errno::STALE));
+        let root = self.nodes.gfid(ROOT_ID).ok_or(Errno::STALE)?;
+        let mut found = Err(Errno::STALE);
         for id in short_ids(node) {
             if matches!(found, Err(Errno::STALE)) {
                 found = volume.resolve_short_id(id, root).await.map_err(to_fuse_errno);

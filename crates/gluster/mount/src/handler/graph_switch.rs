@@ -81,7 +81,8 @@ impl Handler {
     /// Waits until no request uses the graph. One that waits for a frozen client may do so indefinitely, so the others
     /// continue on the old graph meanwhile. Each round takes twice as long, or else slow bricks could prevent the switch.
     async fn lock_graph(&self) -> RwLockWriteGuard<'_, Arc<FileSystem>> {
-        let (mut attempt, mut backoff) = (SWITCH_ATTEMPT, SWITCH_BACKOFF);
+        let mut attempt = SWITCH_ATTEMPT;
+        let mut backoff = SWITCH_BACKOFF;
         loop {
             if let Some(current) = within(self.connections.sleep(attempt), self.current.write()).await {
                 return current;

@@ -26,7 +26,8 @@ type Plus<'a> = (&'a PendingReply, u64, &'a Inode);
 
 /// Those of `.` and `..` that follow an offset.
 pub(super) fn dots_after(offset: u64) -> impl Iterator<Item = Entry<'static>> {
-    let (ino, kind) = (UNKNOWN_INO, libc::DT_DIR.into());
+    let ino = UNKNOWN_INO;
+    let kind = libc::DT_DIR.into();
     let dots = DOTS.into_iter().zip(1..).filter(move |(_, next_offset)| *next_offset > offset);
     dots.map(move |(name, next_offset)| Entry { ino, next_offset, kind, name: OsStr::new(name) })
 }
@@ -78,7 +79,8 @@ impl Handler {
         (node, read): (u64, &ReadIn),
         plus: Option<Plus<'_>>,
     ) -> Outcome {
-        let (mut out, mut restarts) = (Directory::new(read.size), 0);
+        let mut out = Directory::new(read.size);
+        let mut restarts = 0;
         loop {
             match self.fill(caller, volume, (node, read), plus, &mut out).await {
                 // The next request meets the error again.
@@ -151,7 +153,8 @@ impl Handler {
                 Some(plus) => self.entry_of(caller, volume, plus, &named).await.unwrap_or_default(),
                 None => EntryOut::default(),
             };
-            let (ino, next_offset) = (self.listed_ino(&named), DOTS.len() as u64 + position + 1);
+            let ino = self.listed_ino(&named);
+            let next_offset = DOTS.len() as u64 + position + 1;
             has_room = push(
                 &Entry { ino, next_offset, kind: named.kind, name: OsStr::from_bytes(&named.name) },
                 &known,

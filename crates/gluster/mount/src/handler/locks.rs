@@ -156,7 +156,8 @@ impl Handler {
         command: LockCommand,
     ) -> Outcome {
         self.closing.wait_for(node).await;
-        let (file, range) = (self.file(args.fh).await?, range(args));
+        let file = self.file(args.fh).await?;
+        let range = range(args);
         let caller = Caller { lock_owner: range.owner.clone(), ..caller.clone() };
         let found = file.volume.lock(&caller, &file.handle, command, &range).await.map_err(to_fuse_errno);
         if command != LockCommand::Get {
@@ -197,14 +198,16 @@ impl Handler {
     }
 
     async fn wait_for_lock(&self, caller: Caller<'_>, node: u64, unique: Unique, args: &LkIn) -> Outcome {
-        let (file, range) = (self.file(args.fh).await?, range(args));
+        let file = self.file(args.fh).await?;
+        let range = range(args);
         let caller = Caller { lock_owner: range.owner.clone(), ..caller };
         if args.lk_flags & LK_FLOCK != 0 && !file.handle.locks().is_empty() {
             // flock(2) drops a shared lock before it waits for an exclusive one; otherwise two upgrades deadlock.
             let unlock = LkIn { lk: FileLock { kind: libc::F_UNLCK as u32, ..args.lk }, ..*args };
             self.lock(&caller, node, &unlock, LockCommand::Set).await?;
         }
-        let (number, since) = (unique.number(), Timestamp::now());
+        let number = unique.number();
+        let since = Timestamp::now();
         let blocked = BlockedRequest { number, node, uid: caller.uid, pid: caller.pid, since };
         let interrupt = self.waiters.lock().add(blocked);
         file.volume.wait_for_lock(&caller, &file.handle, &range, interrupt).await.map_err(to_fuse_errno)?;

@@ -79,7 +79,8 @@ impl OwnWrites {
     pub fn note_checked(&self, node: u64, attr: &Attr, since: LogicalTime) {
         if let Some(file) = self.0.lock().get_mut(&node) {
             file.checked = Some(Checked { mtime: (attr.mtime, attr.mtimensec), since });
-            (file.size, file.reads) = (attr.size, 0);
+            file.size = attr.size;
+            file.reads = 0;
         }
     }
 

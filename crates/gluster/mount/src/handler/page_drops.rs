@@ -39,8 +39,9 @@ mod tests {
 
     #[test]
     fn every_reader_waits_and_an_earlier_drop_does_not_end_a_later_one() {
-        let (drops, (first, first_done), (second, second_done)) =
-            (PageDrops::default(), channel(), channel());
+        let drops = PageDrops::default();
+        let (first, first_done) = channel();
+        let (second, second_done) = channel();
         drops.begin(1, first_done);
         let mut readers = [Box::pin(drops.finish(1)), Box::pin(drops.finish(1))];
         assert!(readers.iter_mut().all(|reader| reader.now_or_never().is_none()));

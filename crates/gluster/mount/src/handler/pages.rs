@@ -124,7 +124,8 @@ impl Handler {
             (_, Operation::Release(_)) => self.own_writes.forget(request.node),
             // read(2) sends GETATTR with a file handle; stat(2) sends it without.
             (Ok(Answer::Attr(out)), Operation::Getattr(args)) if args.getattr_flags & GETATTR_FH != 0 => {
-                let (node, size) = (request.node, out.attr.size);
+                let node = request.node;
+                let size = out.attr.size;
                 if let Some(since) = pending.exact_since() {
                     self.own_writes.note_checked(node, &out.attr, since);
                 }

@@ -54,7 +54,8 @@ impl Positions {
     /// Prepares a READDIR at `position` on the directory handle `fh`. Returns the position at which the
     /// listing was last resumed, and the names that the kernel had received before it and must not get again.
     pub fn seek(&mut self, fh: u64, position: u64) -> Arc<Resumed> {
-        let (stream, table) = (self.streams.entry(fh).or_default(), &mut self.table);
+        let stream = self.streams.entry(fh).or_default();
+        let table = &mut self.table;
         if let Some(resumed) = stream.resumed.as_ref().filter(|resumed| resumed.base < position) {
             return Arc::clone(resumed);
         }

@@ -91,8 +91,8 @@ impl Handler {
                 named(name).await?.is_none_or(|(inode, _)| !is_known(&inode.gfid)).then_some(Answer::Done)
             }
             Operation::Rename { new_dir, flags: 0, name, new_name } => {
-                let (from, to) =
-                    (self.inode(volume, request.node).await?, self.inode(volume, new_dir).await?);
+                let from = self.inode(volume, request.node).await?;
+                let to = self.inode(volume, new_dir).await?;
                 let finished =
                     volume.finish_rename((&from, name.as_bytes()), (&to, new_name.as_bytes()), is_known);
                 finished.await.map_err(to_fuse_errno)?.then_some(Answer::Done)

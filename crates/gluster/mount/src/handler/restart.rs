@@ -30,7 +30,8 @@ impl Handler {
         let mut failures = self.reclaiming.lock().await;
         if let Some((node, flags)) = self.files.inherited(fh) {
             let volume = &*self.volume().await;
-            let (inode, locks) = (self.inode(volume, node).await?, self.locks.lock().of(node, fh));
+            let inode = self.inode(volume, node).await?;
+            let locks = self.locks.lock().of(node, fh);
             let handle =
                 volume.reclaim(inode, OpenFlags::from_host(flags), &locks).await.map_err(to_fuse_errno)?;
             failures.iter().for_each(|failure| failure.report_to(&handle));

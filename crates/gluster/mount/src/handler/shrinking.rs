@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn a_lost_subvolume_delays_requests_once_for_each_graph() {
-        let (shrinking, start) = (Shrinking::default(), Instant::now());
+        let shrinking = Shrinking::default();
+        let start = Instant::now();
         assert!(!shrinking.allows_retry(false, start));
         assert!(shrinking.allows_retry(true, start));
         shrinking.note_graph_switch(start);

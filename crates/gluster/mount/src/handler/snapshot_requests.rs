@@ -69,7 +69,8 @@ impl SnapshotRequests {
         &self,
         job: impl FnOnce(&SnapshotView) -> Result<T, gluster_client::Errno> + Send + 'static,
     ) -> Result<T, Errno> {
-        let (view, (sender, outcome)) = (Arc::clone(&self.view), oneshot::channel());
+        let view = Arc::clone(&self.view);
+        let (sender, outcome) = oneshot::channel();
         self.threads.run(move || _ = sender.send(job(&view))).map_err(|_| Errno::NOMEM)?;
         outcome.await.map_err(|_| Errno::IO)?.map_err(to_fuse_errno)
     }
@@ -81,7 +82,8 @@ fn list(
     read: ReadIn,
     is_plus: bool,
 ) -> Result<Vec<u8>, gluster_client::Errno> {
-    let (mut out, mut next_offset) = (Directory::new(read.size), read.offset);
+    let mut out = Directory::new(read.size);
+    let mut next_offset = read.offset;
     view.list(node, read.fh, read.offset, |ino, kind, name| {
         next_offset += 1;
         let entry = Entry { ino, next_offset, kind, name: OsStr::from_bytes(name) };
@@ -93,7 +95,9 @@ fn list(
 impl Handler {
     /// Answers a request for which [`SnapshotRequests::is_meant`] holds.
     pub(super) async fn answer_snapshot_view(&self, request: &Request<'_>) -> Outcome {
-        let (requests, node, caller) = (&self.snapshots, request.node, self.caller(request));
+        let requests = &self.snapshots;
+        let node = request.node;
+        let caller = self.caller(request);
         // Programs would take a file with the live one's number for the same file.
         let attr = |ino: u64, found: &Iatt| Attr { ino, ..self.attr(found) };
         let entry =

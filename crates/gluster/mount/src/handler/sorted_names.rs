@@ -57,7 +57,8 @@ impl Part {
         while self.bytes > PART_BYTES_MAX
             && let Some(((offset, name), _)) = self.names.pop_last()
         {
-            (self.end, self.bytes) = (Some(offset), self.bytes - ENTRY_BYTES - name.len());
+            self.end = Some(offset);
+            self.bytes = self.bytes - ENTRY_BYTES - name.len();
         }
     }
 
@@ -128,13 +129,16 @@ mod tests {
     #[test]
     fn the_parts_of_a_large_directory_have_each_name_once() {
         let mut names = Vec::from_iter((0..60_000).map(|number| format!("{number:0250}").into_bytes()));
-        let (mut listed, mut next, mut parts) = (Vec::new(), Some(2), 0);
+        let mut listed = Vec::new();
+        let mut next = Some(2);
+        let mut parts = 0;
         while let Some(after) = next {
             let mut part = Part::new(DIRECTORY, after, Instant::now());
             names.iter().for_each(|name| part.add(name, FILE));
             assert!(part.bytes <= PART_BYTES_MAX);
             listed.extend(part.after(after).map(|(_, name, _)| name.to_vec()));
-            (next, parts) = (part.continuation(), parts + 1);
+            next = part.continuation();
+            parts += 1;
         }
         names.sort_by_cached_key(|name| offset_of(name));
         assert!(listed == names);
@@ -143,10 +147,13 @@ mod tests {
 
     #[test]
     fn a_listing_never_continues_in_a_part_that_is_older_than_its_first() {
-        let (start, mut recent) = (Instant::now(), RecentParts::default());
+        let start = Instant::now();
+        let mut recent = RecentParts::default();
         let part =
             |after, begun_s| Arc::new(Part::new(DIRECTORY, after, start + Duration::from_secs(begun_s)));
-        let (old, slow, first) = (part(STABLE, 0), part(STABLE, 1), part(2, 2));
+        let old = part(STABLE, 0);
+        let slow = part(STABLE, 1);
+        let first = part(2, 2);
         [&old, &first, &slow].into_iter().for_each(|part| recent.keep(part, start));
         assert!(Arc::ptr_eq(&recent.find(DIRECTORY, STABLE + 1, start).unwrap(), &first));
         assert!(recent.find([8; 16], STABLE + 1, start).is_none());

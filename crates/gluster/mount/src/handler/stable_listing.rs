@@ -76,7 +76,8 @@ impl Handler {
         directory: &Arc<Inode>,
         after: u64,
     ) -> Result<Arc<Part>, Errno> {
-        let (mut part, mut restarts) = (Part::new(directory.gfid, after, Instant::now()), 0);
+        let mut part = Part::new(directory.gfid, after, Instant::now());
+        let mut restarts = 0;
         loop {
             let stream = self.open_directory(volume, Arc::clone(directory))?;
             let outcome = self.read_into(caller, volume, &stream, &mut part).await;

@@ -17,8 +17,8 @@ impl Handler {
         request: &Request<'_>,
         mut outcome: Outcome,
     ) -> Outcome {
-        let (node, timeout) =
-            (request.node, |name| self.kernel.timeout(&self.connections, pending, request.node, name));
+        let node = request.node;
+        let timeout = |name| self.kernel.timeout(&self.connections, pending, request.node, name);
         match (&mut outcome, request.operation) {
             (Ok(Answer::Attr(out)), _) => {
                 *out = AttrOut::new(out.attr, self.attribute_timeout(pending, node))
@@ -55,7 +55,9 @@ impl Handler {
         let timeout = |node, name| self.kernel.timeout(&self.connections, pending, node, name);
         let of_name = timeout(directory, Some(name)).unwrap_or(self.options.entry_timeout);
         let of_attributes = self.attribute_timeout(pending, entry.nodeid);
-        (entry.entry_valid, entry.entry_valid_nsec) = (of_name.as_secs(), of_name.subsec_nanos());
-        (entry.attr_valid, entry.attr_valid_nsec) = (of_attributes.as_secs(), of_attributes.subsec_nanos());
+        entry.entry_valid = of_name.as_secs();
+        entry.entry_valid_nsec = of_name.subsec_nanos();
+        entry.attr_valid = of_attributes.as_secs();
+        entry.attr_valid_nsec = of_attributes.subsec_nanos();
     }
 }

@@ -65,7 +65,8 @@ impl Handler {
                 sized(uuid::Uuid::from_bytes(inode.gfid).to_string().into_bytes(), args.size)
             }
             Operation::Getxattr(args, name) if name == COUNTS => {
-                let (calls, requests) = (volume.brick_calls(), self.traffic.requests());
+                let calls = volume.brick_calls();
+                let requests = self.traffic.requests();
                 let waiters = self.waiters.lock().count();
                 sized(
                     format!("requests={requests} calls={calls} lock-waiters={waiters}").into_bytes(),

@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn pages_are_outdated_once_when_a_source_is_recalled_or_unleased() {
-        let (mut sources, now) = (PageSources::default(), LogicalTime::now());
+        let mut sources = PageSources::default();
+        let now = LogicalTime::now();
         assert!(sources.add(1, &[[1; 16], [2; 16]], now) && sources.add(2, &[[3; 16]], now));
         assert_eq!(sources.take_dependents(&[2; 16]), [1]);
         assert!(sources.take_dependents(&[1; 16]).is_empty());

@@ -44,7 +44,12 @@ impl Aggregator {
         let xdata: Dict<'_> =
             names.filter_map(|name| Some((name.as_bytes(), Value::Binary(value(name)?.into())))).collect();
         let it = &found.attributes;
-        let (gfid, ino, mode, nlink, uid, gid) = (it.gfid, it.ino, it.mode, it.nlink, it.uid, it.gid);
+        let gfid = it.gfid;
+        let ino = it.ino;
+        let mode = it.mode;
+        let nlink = it.nlink;
+        let uid = it.uid;
+        let gid = it.gid;
         Ok(AggregatorReply {
             attributes: LegacyIatt { gfid, ino, mode, nlink, uid, gid, ..LegacyIatt::default() },
             xdata: xdata.serialize().into(),

@@ -54,7 +54,8 @@ mod tests {
     /// The share of three seconds in overload, in percent.
     fn overload(turn_us: u64, wait_us: u64) -> u64 {
         let start = Instant::now();
-        let (mut load, period) = (Load::new(start), turn_us + wait_us);
+        let mut load = Load::new(start);
+        let period = turn_us + wait_us;
         let turns = 3_000_000 / period;
         let is_overloaded = |number: &u64| {
             let began = start + Duration::from_micros(number * period);

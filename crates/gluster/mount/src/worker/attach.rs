@@ -50,7 +50,8 @@ fn widen_read_ahead(directory: &Path) -> io::Result<()> {
 }
 
 fn init_options(request: &MountRequest) -> InitOptions {
-    let (options, background) = (&request.options, request.background_requests);
+    let options = &request.options;
+    let background = request.background_requests;
     // Otherwise the kernel asks for a file's capabilities before each write.
     let privileges =
         if options.has_capabilities { InitFlags::default() } else { InitFlags::HANDLE_KILLPRIV_V2 };

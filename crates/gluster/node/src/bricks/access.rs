@@ -233,8 +233,8 @@ mod tests {
 
     #[test]
     fn by_directory() {
-        let (allow, reject) =
-            (vec!["/(11.*)".into(), "/a(12.*|10.*)".into(), "/b(*)".into()], vec!["/b(10.*)".into()]);
+        let allow = vec!["/(11.*)".into(), "/a(12.*|10.*)".into(), "/b(*)".into()];
+        let reject = vec!["/b(10.*)".into()];
         let access = Access { allow, reject, ..Access::default() };
         let admits = |directory: &str| access.admits_from(&at("10.0.0.1"), false, directory.as_bytes());
         assert!(admits("/a"));

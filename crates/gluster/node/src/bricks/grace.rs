@@ -36,7 +36,8 @@ impl PingTimeout {
 
 /// Applies a mount's `network.ping-timeout` to its connection and its leases.
 pub(super) fn set_ping_timeout(connection: &Connection<Session>, brick: &Brick, seconds: u64) {
-    let (session, timeout) = (connection.session(), ping_timeout::retention(seconds));
+    let session = connection.session();
+    let timeout = ping_timeout::retention(seconds);
     session.ping_timeout.0.store(seconds, Relaxed);
     brick.set_ping_timeout(&session.client, timeout);
     // Leases end with the connection, and must outlast the client's trust in them. A Unix socket cannot be silent.
@@ -80,7 +81,8 @@ impl BrickService {
             return;
         }
         let Some(placeholder) = brick.keep_for_reclaim(client).map(Arc::new) else { return };
-        let (brick, server) = (Arc::downgrade(brick), self.server.get().cloned());
+        let brick = Arc::downgrade(brick);
+        let server = self.server.get().cloned();
         PERIODS.fetch_add(1, Relaxed);
         let end = move || {
             if let Some((brick, server)) = brick.upgrade().zip(server.as_ref().and_then(Weak::upgrade)) {

@@ -131,7 +131,8 @@ impl BrickService {
         {
             return Err(SetVolumeError::OtherVolume);
         }
-        let (policy, origin) = (served.access_policy(), Origin::of(connection));
+        let policy = served.access_policy();
+        let origin = Origin::of(connection);
         // The connection may have been accepted before `server.ssl` was turned on.
         if policy.tls.is_some() && connection.is_in_clear() {
             return Err(SetVolumeError::Denied);

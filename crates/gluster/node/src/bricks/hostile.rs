@@ -110,7 +110,8 @@ fn ask<'a>(stream: &mut TcpStream, fop: Fop, request: &impl Xdr<'a>) -> Result<(
     let answer = client::call(stream, 2, (number, version, fop as u32), &bytes(request)).expect("an answer");
     let mut from = Reader::new(&answer);
     // Every reply starts with `op_ret` and `op_errno`.
-    let (result, errno) = (i32::read(&mut from).expect("a result"), i32::read(&mut from).expect("an error"));
+    let result = i32::read(&mut from).expect("a result");
+    let errno = i32::read(&mut from).expect("an error");
     if result < 0 { Err(Errno::from_raw_os_error(errno)) } else { Ok(()) }
 }
 
@@ -147,7 +148,8 @@ fn a_malformed_record_closes_only_its_connection() {
 #[test]
 fn descriptors_are_private_to_a_connection() {
     let Some(test_brick) = TestBrick::new("descriptors_are_private_to_a_connection") else { return };
-    let (mut one, mut other) = (test_brick.client(), test_brick.client());
+    let mut one = test_brick.client();
+    let mut other = test_brick.client();
     assert_eq!(ask(&mut one, Fop::OpenDir, &OpenDir { gfid: ROOT, ..OpenDir::default() }), Ok(()));
     let stat = |fd| FStat { gfid: ROOT, fd, ..FStat::default() };
     assert_eq!(ask(&mut one, Fop::FStat, &stat(0)), Ok(()));

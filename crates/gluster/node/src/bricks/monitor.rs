@@ -35,9 +35,12 @@ impl BrickService {
     }
 
     pub(super) fn start_brick_monitors(server: &Arc<Server<Self>>, number: usize) {
-        let (space, health) = (Arc::downgrade(server), Arc::downgrade(server));
-        let (leases, quota) = (Arc::downgrade(server), Arc::downgrade(server));
-        let (periodic, landfill) = (Arc::downgrade(server), Arc::downgrade(server));
+        let space = Arc::downgrade(server);
+        let health = Arc::downgrade(server);
+        let leases = Arc::downgrade(server);
+        let quota = Arc::downgrade(server);
+        let periodic = Arc::downgrade(server);
+        let landfill = Arc::downgrade(server);
         std::thread::spawn(move || empty_landfill(&landfill, number));
         std::thread::spawn(move || run_periodic_io(&periodic, number));
         std::thread::spawn(move || serve_quota_waiters(&quota, number));
@@ -70,7 +73,8 @@ fn run_lease_clock(server: &Weak<Server<BrickService>>, number: usize) {
 
 /// This can block on a disk, which must not delay the lease clock.
 fn run_periodic_io(server: &Weak<Server<BrickService>>, number: usize) {
-    let (mut statistics, mut scrubbing) = (StatisticsFile::default(), ScrubbingThreads::default());
+    let mut statistics = StatisticsFile::default();
+    let mut scrubbing = ScrubbingThreads::default();
     loop {
         std::thread::sleep(gluster_brick::TICK);
         scrubbing.update(server, number);

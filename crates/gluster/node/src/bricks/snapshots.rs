@@ -18,7 +18,8 @@ impl BrickService {
         brick: &Arc<Brick>,
         request: BrickRequest,
     ) -> BrickReply {
-        let (id, done) = (request.id, |()| BrickReply::Done);
+        let id = request.id;
+        let done = |()| BrickReply::Done;
         let outcome = match request.step {
             BrickStep::Hold { limit } => brick.hold_changes(id, limit).map(done),
             BrickStep::Pass { keys } => {
@@ -51,7 +52,8 @@ impl BrickService {
         target: &Path,
     ) -> Result<(), SnapshotError> {
         brick.begin_capture(id, Local::root(target)?)?;
-        let (server, copied) = (self.server.get().cloned(), Arc::clone(brick));
+        let server = self.server.get().cloned();
+        let copied = Arc::clone(brick);
         let copy = move || {
             copied.copy_capture(&mut || {
                 let server = server.as_ref().and_then(Weak::upgrade);

@@ -43,7 +43,8 @@ pub fn measure(directory: &Path, size: i64, count: i64, is_read: bool) -> io::Re
 }
 
 fn timed(count: i64, size: usize, mut step: impl FnMut() -> io::Result<()>) -> io::Result<(Speed, i64)> {
-    let (started, mut done) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut done = 0;
     while done < count && started.elapsed() < TIME_MAX {
         step()?;
         done += 1;

@@ -112,7 +112,8 @@ impl BrickChanges {
         step: RemovalStep,
         invocation: Invocation,
     ) -> Result<Response, Refusal> {
-        let (volume, id) = (pool.volume(name)?, random::uuid());
+        let volume = pool.volume(name)?;
+        let id = random::uuid();
         // A server can have several names, and the volume lists its brick under one of them.
         let canonical = |spec: &BrickSpec| {
             let server = resolve::peer_id(pool, self.local.id, &spec.host).ok();

@@ -19,7 +19,8 @@ pub fn with_prepared<T>(
 ) -> Result<T, Refusal> {
     let mut prepared = 0;
     let result = bricks.iter().try_for_each(|brick| {
-        let (path, host) = (brick.path.clone(), brick.host.clone());
+        let path = brick.path.clone();
+        let host = brick.host.clone();
         let request = PeerRequest::PrepareBrick { path, host, volume_id, force };
         servers.require(brick.server, &brick.host, request, step)?;
         prepared += 1;

@@ -187,7 +187,8 @@ pub fn statistics(socket: &Path, spec: BrickSpec, query: &StatisticsQuery) -> io
         || Some((count("current-open".into())?, count("max-open".into())?, text("max-openfd-time".into())?));
     let time = |what: &str, n: i32| output.number(format!("time-{what}-{n}")).unwrap_or_default();
     let busiest = (1..).map_while(|n| {
-        let (value, path) = (count(format!("value-{n}"))?, text(format!("filename-{n}"))?);
+        let value = count(format!("value-{n}"))?;
+        let path = text(format!("filename-{n}"))?;
         Some(TopFile { value, path, at: (time("sec", n), time("usec", n)) })
     });
     let fraction = |key: &str| output.get(key).and_then(Value::as_float);

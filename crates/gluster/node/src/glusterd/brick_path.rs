@@ -80,7 +80,8 @@ fn check(path: &str, host: &str, force: bool) -> Result<(), Refusal> {
             "The brick {host}:{path} is in the mount of a volume. Name a directory on a disk"
         ));
     }
-    let (above, root) = (lstat(&format!("{path}/.."))?, lstat("/")?);
+    let above = lstat(&format!("{path}/.."))?;
+    let root = lstat("/")?;
     if force {
         return Ok(());
     }

@@ -197,7 +197,8 @@ impl Commands {
                 self.volumes.create(&pool, creation, loss)?;
             }
             Request::CreateWithThinArbiter { volume, bricks, thin_arbiter, force } => {
-                let (geometry, thin_arbiter) = (Geometry::replicated(2), Some(thin_arbiter));
+                let geometry = Geometry::replicated(2);
+                let thin_arbiter = Some(thin_arbiter);
                 self.volumes.create(
                     &pool,
                     Creation { name: volume, geometry, bricks, thin_arbiter, force },

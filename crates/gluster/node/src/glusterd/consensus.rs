@@ -413,7 +413,8 @@ impl RaftDriver {
     fn publish(&self, changes: Vec<Change>) {
         let storage = self.node.store();
         self.is_member.store(storage.is_member(), Ordering::Release);
-        let (pool, is_replicated) = (Arc::clone(storage.pool()), storage.is_member());
+        let pool = Arc::clone(storage.pool());
+        let is_replicated = storage.is_member();
         self.host.changed(Committed { pool, changes, is_replicated });
     }
 }

@@ -65,7 +65,8 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     tracing::info!("server {id} listens at {address}");
 
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
-    let (stopper, stopped) = (control.stopper(), Arc::clone(&server));
+    let stopper = control.stopper();
+    let stopped = Arc::clone(&server);
     std::thread::spawn(move || {
         signals.forever().next();
         stopped.shutdown();

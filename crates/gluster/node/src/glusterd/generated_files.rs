@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn an_edit_lasts_until_the_generated_text_changes() {
-        let (directory, files) = (tempfile::tempdir().unwrap(), super::GeneratedFiles::default());
+        let directory = tempfile::tempdir().unwrap();
+        let files = super::GeneratedFiles::default();
         let path = directory.path().join("v.vol");
         let write =
             |text: &str| (files.write(&path, text.into()).unwrap(), fs::read_to_string(&path).unwrap());

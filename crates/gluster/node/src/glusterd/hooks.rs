@@ -71,7 +71,8 @@ impl Hooks {
                 .iter()
                 .try_for_each(|stage| fs::create_dir_all(scripts_in(directory, event, stage)))?;
         }
-        let ((queue, events), own) = (BoundedQueue::new(QUEUED_MAX), directory.to_owned());
+        let (queue, events) = BoundedQueue::new(QUEUED_MAX);
+        let own = directory.to_owned();
         let work = move || events.for_each(|event| run_all(&own, &event, "post", POST_TIMEOUT));
         threads::spawn_named("hooks", work)?;
         Ok(Self { directory: directory.to_owned(), queue })
@@ -173,7 +174,8 @@ fn check_owners(script: &Path, top: &Path) -> io::Result<()> {
 fn run(script: &Path, arguments: &[String], timeout: Duration) -> io::Result<ExitStatus> {
     let mut command = Command::new(script);
     command.args(arguments).current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let (mut child, until) = (spawn_detached(&mut command)?, Instant::now() + timeout);
+    let mut child = spawn_detached(&mut command)?;
+    let until = Instant::now() + timeout;
     while Instant::now() < until {
         if let Some(status) = child.try_wait()? {
             return Ok(status);
@@ -200,7 +202,8 @@ mod tests {
     #[test]
     fn enabled_scripts_run_in_order_for_accepted_changes() {
         let temporary = tempfile::tempdir().expect("a temporary directory");
-        let (directory, output) = (temporary.path(), temporary.path().join("output"));
+        let directory = temporary.path();
+        let output = temporary.path().join("output");
         let hooks = Hooks::start(directory).expect("the hooks");
         let scripts = [
             ("S2", 0o755),

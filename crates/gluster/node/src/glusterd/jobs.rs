@@ -349,8 +349,11 @@ impl LocalJobs {
     }
 
     fn snapshot_housekeeping(&self, servers: &Arc<Servers>, proposer: &Arc<Proposer>) -> Arc<Housekeeping> {
-        let (local, servers, proposer) = (self.local.clone(), servers.clone(), proposer.clone());
-        let (peer_monitor, participant) = (self.peer_monitor.clone(), self.snapshot_participant.clone());
+        let local = self.local.clone();
+        let servers = servers.clone();
+        let proposer = proposer.clone();
+        let peer_monitor = self.peer_monitor.clone();
+        let participant = self.snapshot_participant.clone();
         let queries = Arc::new(Queries::new(local.clone(), servers.clone(), self.peer_monitor.clone()));
         let admin = SnapshotAdmin::new(
             local.clone(),

@@ -84,7 +84,10 @@ impl Membership {
         if let Some(address) = from {
             self.client.record_address(invitation.from, address.to_canonical());
         }
-        if let Some(address) = from.filter(|_| is_voter && !invitation.is_dry_run) {
+        if let Some(address) = from
+            && is_voter
+            && !invitation.is_dry_run
+        {
             let recovered = self.recover(&invitation.secret, address.to_canonical());
             return recovered
                 .map_or_else(InvitationReply::Refused, |()| InvitationReply::Member { id: self.local.id });
@@ -161,7 +164,8 @@ impl Membership {
     pub fn rejoin_if_lost(&self) {
         let mut last: Option<Refusal> = None;
         loop {
-            let (pool, hosts) = (self.local.pool(), self.stored_hosts());
+            let pool = self.local.pool();
+            let hosts = self.stored_hosts();
             if hosts.is_empty()
                 || !pool.volumes.is_empty()
                 || self.consensus.is_member() && pool.peers.len() > 1
@@ -221,7 +225,9 @@ impl Membership {
     /// Rebuilds this server's lost Raft log from the other servers' copies, and resumes as a Raft voter.
     /// `inviter` is the address of the first server to ask.
     fn recover(&self, secret: &Secret, inviter: IpAddr) -> Result<(), Refusal> {
-        let (client, own, key) = (Arc::clone(&self.client), self.local.id, secret.clone());
+        let client = Arc::clone(&self.client);
+        let own = self.local.id;
+        let key = secret.clone();
         let fetch = move |address: IpAddr| peers::fetch_log(client.route(address), own, &key);
         let first =
             fetch(inviter).ok_or_else(|| Refusal(format!("cannot fetch the pool's log from {inviter}")))?;

@@ -97,7 +97,9 @@ impl OptionChanges {
             return self.reset(pool, name, Some(key.to_owned()));
         }
         // A held brick does not reload its volfile, so any other option would be accepted without effect.
-        if let Some(volume) = volume.filter(|_| !typed.iter().all(|(key, _)| is_unsupported(key))) {
+        if let Some(volume) = volume
+            && !typed.iter().all(|(key, _)| is_unsupported(key))
+        {
             holding::check_volume(volume, Component::Clients)?;
         }
         let keys: Vec<String> = typed.iter().map(|(key, _)| key.clone()).collect();

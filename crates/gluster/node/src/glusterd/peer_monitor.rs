@@ -120,7 +120,8 @@ impl PeerMonitor {
     /// Polls the peers and never returns. Each poll has its own thread, so a hung peer delays no other.
     pub fn run(self: &Arc<Self>) {
         loop {
-            let (pool, is_member) = (self.local.pool(), self.consensus.is_member());
+            let pool = self.local.pool();
+            let is_member = self.consensus.is_member();
             let mut state = self.state.lock();
             state.peers.retain(|id, _| pool.peer(*id).is_some());
             for id in pool.peers.iter().map(|peer| peer.id).filter(|id| is_member && *id != self.local.id) {

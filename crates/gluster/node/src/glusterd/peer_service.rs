@@ -81,7 +81,8 @@ impl PeerService {
     ) -> Result<Option<Vec<Vec<u8>>>, PeerCallError> {
         Ok(Some(match (procedure, parts) {
             (peers::HELLO, [id, nonce]) => {
-                let (own, secret) = (random(), self.secret.current());
+                let own = random();
+                let secret = self.secret.current();
                 let auth = SessionAuth::new(&secret, nonce, &own, caller.binding()?);
                 let proof = auth.proof();
                 session.0 = Some((auth, secret, Uuid::from_slice(id).ok()));

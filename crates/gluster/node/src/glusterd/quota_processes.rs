@@ -87,7 +87,8 @@ impl QuotaProcesses {
             wanting.partition(|volume| volume.is_held(Component::Clients));
         let running = find_process(&self.daemon_pid_file(), "quotad");
         let is_upstreams = running.as_ref().is_some_and(|(_, words)| words.contains(&"--volfile-id".into()));
-        let (pid, is_adopted) = (running.map(|(pid, _)| pid), self.consensus.is_member());
+        let pid = running.map(|(pid, _)| pid);
+        let is_adopted = self.consensus.is_member();
         // GlusterFS's bricks of a held volume depend on GlusterFS's daemon.
         if is_upstreams && (!is_adopted || !held.is_empty()) {
             return Ok(());
@@ -113,7 +114,8 @@ impl QuotaProcesses {
 
     /// Returns once the daemon has opened its socket, from when on it also handles SIGHUP.
     fn start_daemon(&self, volfile: &Path) -> io::Result<()> {
-        let (pid_file, log) = (self.daemon_pid_file(), self.local.settings.logs.join("quotad.log"));
+        let pid_file = self.daemon_pid_file();
+        let log = self.local.settings.logs.join("quotad.log");
         fs::create_dir_all(self.local.settings.run.join("quotad"))?;
         let mut command = self.processes.subcommand("quotad");
         command.arg("--volfile").arg(volfile).arg("--pid-file").arg(&pid_file).arg("--log-file").arg(&log);

@@ -36,7 +36,8 @@ impl RaftTransport {
         let mut queues = self.queues.lock();
         let queue = queues.entry(envelope.to).or_insert_with(|| {
             let (sender, receiver) = BoundedQueue::new(QUEUE_LENGTH);
-            let (consensus, client) = (Arc::clone(&self.consensus), Arc::clone(&self.client));
+            let consensus = Arc::clone(&self.consensus);
+            let client = Arc::clone(&self.client);
             threads::spawn(move || deliver(&consensus, &client, receiver));
             sender
         });

@@ -95,7 +95,8 @@ impl RebalanceProcesses {
     }
 
     fn spawn(&self, volume: &Volume, task: &Task) -> io::Result<()> {
-        let (name, directory) = (&volume.name, self.local.settings.volume_directory(&volume.name));
+        let name = &volume.name;
+        let directory = self.local.settings.volume_directory(&volume.name);
         let volfile = directory.join(format!("{name}-rebalance.vol"));
         write_if_changed(&volfile, &volgen::rebalance(volume))?;
         fs::create_dir_all(directory.join("rebalance"))?;

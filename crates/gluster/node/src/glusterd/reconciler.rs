@@ -104,10 +104,10 @@ impl Reconciler {
             }
             // GlusterFS's daemon never finishes a dispersed file that is being written, which would stall the takeover.
             let is_dispersed = |volume: &&Volume| matches!(volume.geometry, Geometry::Dispersed { .. });
-            for volume in
-                pool.volumes.iter().filter(is_dispersed).filter(|_| is_replicated && !pool.is_handed_back)
-            {
-                self.self_heal.stop_original_daemon(volume);
+            if is_replicated && !pool.is_handed_back {
+                for volume in pool.volumes.iter().filter(is_dispersed) {
+                    self.self_heal.stop_original_daemon(volume);
+                }
             }
             for volume in pool.volumes.iter().filter(|volume| volume.state == VolumeState::Started) {
                 let should_start =

@@ -222,13 +222,15 @@ impl ReplicaSafety {
     /// new bricks from it. `--accept-data-loss` skips the check.
     pub fn check_sources(&self, volume: &Volume, loss: DataLoss) -> Result<(), Refusal> {
         let is_started = volume.state == VolumeState::Started;
-        for set in volume.sets().filter(|_| loss == DataLoss::Refused) {
-            self.await_heal(volume, HEAL_TIMEOUT, || {
-                check_growth(&self.inspector.inspect(volume, set), is_started)
-            })
-            .map_err(|danger| {
-                refusal(volume, "New replicas need current bricks to be filled from", &danger)
-            })?;
+        if loss == DataLoss::Refused {
+            for set in volume.sets() {
+                self.await_heal(volume, HEAL_TIMEOUT, || {
+                    check_growth(&self.inspector.inspect(volume, set), is_started)
+                })
+                .map_err(|danger| {
+                    refusal(volume, "New replicas need current bricks to be filled from", &danger)
+                })?;
+            }
         }
         Ok(())
     }

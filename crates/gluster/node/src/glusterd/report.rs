@@ -77,7 +77,8 @@ impl Reporter {
             subject.raise(&condition::POOL_NOT_ADOPTED, "bricks on other servers are assumed to be up");
             return subject;
         }
-        let (up, all) = (servers.len(), pool.peers.len().max(servers.len()));
+        let up = servers.len();
+        let all = pool.peers.len().max(servers.len());
         subject.state = format!("{up} of {} connected", count(all as u64, "server"));
         // While a majority is reachable, a missing leader means only that an election is in progress.
         let is_quorate = self.consensus.has_leader() || 2 * up > all;
@@ -89,7 +90,8 @@ impl Reporter {
             subject.raise(&condition::POOL_REPLACED, successor.describe(pool));
         }
         for peer in pool.peers.iter().filter(|peer| peer.id != self.local.id) {
-            let (name, is_up) = (peer.name(), servers.contains_key(&peer.id));
+            let name = peer.name();
+            let is_up = servers.contains_key(&peer.id);
             subject.measure_with(&metric::POOL_PEER_UP, &[("peer", name)], is_up);
             if !is_up {
                 self.raise_peer_down(&mut subject, peer);

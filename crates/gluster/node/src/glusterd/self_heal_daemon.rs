@@ -174,7 +174,8 @@ impl SelfHealDaemon {
 
     /// Returns the daemon's pid once it has opened its socket.
     fn start_shared_daemon(&self) -> io::Result<u32> {
-        let (pid_file, socket) = (self.shared_pid_file(), self.shared_socket());
+        let pid_file = self.shared_pid_file();
+        let socket = self.shared_socket();
         let log = self.local.settings.logs.join("glustershd.log");
         fs::create_dir_all(self.local.settings.run.join("shd"))?;
         let mut command = self.processes.subcommand("glustershd");

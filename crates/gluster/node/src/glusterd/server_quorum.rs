@@ -122,7 +122,9 @@ pub fn check(local: &LocalServer, pool: &Pool, request: &Request) -> Result<(), 
 
 /// Whether enough servers accept a connection. Blocks for the slowest of them.
 pub fn is_met(local: &LocalServer, pool: &Pool) -> bool {
-    let (host, own, port) = (Arc::clone(&local.host), local.id, local.settings.port);
+    let host = Arc::clone(&local.host);
+    let own = local.id;
+    let port = local.settings.port;
     let is_up = move |peer: Peer| {
         let accepts = |address: IpAddr| host.accepts(SocketAddr::new(address, port), CONNECT_TIMEOUT);
         peer.id == own || peer.names.iter().flat_map(|name| resolve::addresses(name)).any(accepts)

@@ -92,7 +92,8 @@ impl ManagementService {
         if !is_local(connection) && holding::withholds_volfiles(&self.local) {
             return reply_with(&GetSpecReply { result: -1, errno: EACCES, ..GetSpecReply::default() });
         }
-        let (pool, is_local) = (self.local.pool(), is_local_root(connection));
+        let pool = self.local.pool();
+        let is_local = is_local_root(connection);
         let brick = volfiles::brick_of_volfile(&pool, &key).filter(|_| is_local);
         let mut xdata = Dict::ABSENT;
         let text = match brick {
@@ -155,7 +156,9 @@ impl ManagementService {
                 ..ListSnapshotsReply::default()
             }));
         }
-        let (pool, mut dict, mut count) = (self.local.pool(), Dict::default(), 0);
+        let pool = self.local.pool();
+        let mut dict = Dict::default();
+        let mut count = 0;
         for snapshot in pool.snapshots_of(&name).filter(|it| it.volume.state == VolumeState::Started) {
             count += 1;
             for (key, value) in [

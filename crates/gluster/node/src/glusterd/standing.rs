@@ -99,7 +99,8 @@ impl StandingCheck {
         if !self.consensus.is_member() || pool.protocol() == 0 {
             return Vec::new();
         }
-        let (own, (sender, answers)) = (self.local.id, channel());
+        let own = self.local.id;
+        let (sender, answers) = channel();
         for peer in pool.peers.iter().map(|peer| peer.id).filter(|peer| *peer != own) {
             let local = Arc::clone(&self.local);
             let client = Arc::clone(&self.client);

@@ -113,7 +113,9 @@ impl StoreWriter {
             let path = self.local.settings.brick_volfile(name, brick);
             let has_changed =
                 self.generated.write(&path, self.volfiles.brick_volfile(volume, brick, release))?;
-            if let Some(running) = running.filter(|_| has_changed) {
+            if let Some(running) = running
+                && has_changed
+            {
                 self.processes.reload(running);
             }
         }
@@ -148,7 +150,8 @@ impl StoreWriter {
 /// Writes `quota.conf` and `quota.cksum` into the volume's directory, or removes them if quota has been disabled.
 pub(super) fn write_limits(directory: &Path, volume: &Volume) -> io::Result<()> {
     let Some(record) = &volume.quota else { return Ok(()) };
-    let (conf, checksum) = (directory.join("quota.conf"), directory.join("quota.cksum"));
+    let conf = directory.join("quota.conf");
+    let checksum = directory.join("quota.cksum");
     if !volume.has_quota() {
         return [conf, checksum].iter().filter(|path| path.exists()).try_for_each(std::fs::remove_file);
     }

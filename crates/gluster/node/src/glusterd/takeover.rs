@@ -131,7 +131,8 @@ pub fn peer_problems(settings: &Settings) -> Vec<String> {
 
 /// Reads `quota.conf` and `quota.cksum` from a volume's directory. GlusterFS takes a missing file for an empty one.
 fn read_limits(directory: &Path, record: &mut QuotaRecord) -> anyhow::Result<()> {
-    let (conf, checksum) = (directory.join("quota.conf"), directory.join("quota.cksum"));
+    let conf = directory.join("quota.conf");
+    let checksum = directory.join("quota.cksum");
     if conf.exists() {
         let limits = || anyhow::Ok(store::quota::read_conf(&fs::read(&conf)?)?);
         record.limits = limits().with_context(|| conf.display().to_string())?;
@@ -186,7 +187,8 @@ mod tests {
         let temporary = tempfile::tempdir().expect("a temporary directory");
         let settings = Settings { directory: temporary.path().to_owned(), ..Settings::default() };
         let own = identity(&settings).expect("a UUID");
-        let (joined, rejected) = (Uuid::new_v4(), Uuid::new_v4());
+        let joined = Uuid::new_v4();
+        let rejected = Uuid::new_v4();
         let peers = temporary.path().join("peers");
         fs::create_dir(&peers).expect("a directory");
         fs::write(peers.join("a"), format!("uuid={joined}\nstate=3\nhostname1=a\n")).expect("written");

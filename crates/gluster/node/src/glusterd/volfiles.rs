@@ -54,7 +54,9 @@ impl Volfiles {
             let path = self.local.settings.volume_directory(name).join(format!("{name}-shd.vol"));
             return self.stored_or(volume, &path, || volgen::self_heal(volume));
         }
-        if let Some(name) = key.strip_prefix("snapd/").filter(|_| is_local) {
+        if let Some(name) = key.strip_prefix("snapd/")
+            && is_local
+        {
             let volume = pool.volume(name).ok().filter(|volume| wants_snapshot_daemon(volume));
             let bind = self.local.settings.bind.map(|address| address.to_string());
             if let Some(volume) = volume {

@@ -80,7 +80,9 @@ impl<S: Service> Server<S> {
     fn displace(&self, id: Option<u64>) {
         static DISPLACED: LogLimit = LogLimit::new();
         let Some(connection) = id.and_then(|id| self.connection(id)) else { return };
-        if let Some(peer) = connection.peer.filter(|_| DISPLACED.admits(None, "")) {
+        if let Some(peer) = connection.peer
+            && DISPLACED.admits(None, "")
+        {
             tracing::warn!(
                 "too many connections have not identified themselves; closing the oldest, such as one from {}",
                 peer.ip().to_canonical()

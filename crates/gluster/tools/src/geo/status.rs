@@ -56,22 +56,24 @@ pub fn command(
     secondary: Option<&Secondary>,
     has_detail: bool,
 ) -> Result<String, Failure> {
-    let (all, mut volumes) = (sessions(gluster)?, gluster.volumes()?);
+    let all = sessions(gluster)?;
+    let mut volumes = gluster.volumes()?;
     volumes.retain(|volume| primary.is_none_or(|name| name == volume.name));
-    if let Some(name) = primary.filter(|_| volumes.is_empty()) {
+    if let Some(name) = primary
+        && volumes.is_empty()
+    {
         return refuse(gluster, &Refusal(format!("Volume {name} does not exist")));
     }
-    let (mut lines, mut nodes) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut nodes = Vec::new();
     for volume in &volumes {
         let mut own = Vec::new();
         for (session, progress) in all
             .iter()
             .filter(|(it, _)| it.primary == volume.name && secondary.is_none_or(|to| *to == it.secondary))
         {
-            if let Some(why) = progress
-                .as_ref()
-                .and_then(|it| it.fault.as_ref().or(it.failure.as_ref()))
-                .filter(|_| !gluster.options.is_xml)
+            if let Some(why) = progress.as_ref().and_then(|it| it.fault.as_ref().or(it.failure.as_ref()))
+                && !gluster.options.is_xml
             {
                 eprintln!("{} to {}: {why}", volume.name, session.secondary);
             }

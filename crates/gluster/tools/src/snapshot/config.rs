@@ -106,7 +106,8 @@ fn show(catalog: &Catalog, only: Option<&str>) -> Result<Output, Stop> {
     let Limits { pool_hard, soft_percent, .. } = Limits::of(&catalog.options, None);
     let switch =
         |key: &str| catalog.options.iter().find(|(own, _)| own == key).map_or("disable", |(_, value)| value);
-    let (deletes, activates) = (switch(AUTO_DELETE), switch(ACTIVATE_ON_CREATE));
+    let deletes = switch(AUTO_DELETE);
+    let activates = switch(ACTIVATE_ON_CREATE);
     let mut text = format!(
         "\nSnapshot System Configuration:\n{HARD_LIMIT} : {pool_hard}\n{SOFT_LIMIT} : {soft_percent}%\n\
          {AUTO_DELETE} : {deletes}\n{ACTIVATE} : {activates}\n\nSnapshot Volume Configuration:\n"
@@ -116,7 +117,9 @@ fn show(catalog: &Catalog, only: Option<&str>) -> Result<Output, Stop> {
         catalog.volumes.iter().map(|volume| &volume.name).filter(|name| only.is_none_or(|only| only == *name))
     {
         let limits = catalog.limits(name);
-        let (own, hard, soft) = (limits.volume_hard, limits.hard(), limits.soft());
+        let own = limits.volume_hard;
+        let hard = limits.hard();
+        let soft = limits.soft();
         text += &format!(
             "\nVolume : {name}\n{HARD_LIMIT} : {own}\nEffective {HARD_LIMIT} : {hard}\nEffective {SOFT_LIMIT} : {soft} ({soft_percent}%)\n"
         );

@@ -75,8 +75,10 @@ fn describe(catalog: &Catalog, snapshot: &Snapshot, is_of_volume: bool) -> (Stri
 }
 
 pub fn info(gluster: &Cli, words: &[&str]) -> Result<Output, Stop> {
-    let (selection, catalog) = (parse::selection(words)?, Catalog::fetch(gluster)?);
-    let (mut text, mut nodes) = (String::new(), Vec::new());
+    let selection = parse::selection(words)?;
+    let catalog = Catalog::fetch(gluster)?;
+    let mut text = String::new();
+    let mut nodes = Vec::new();
     let snapshots = catalog.select(selection)?;
     if let Selection::Volume(name) = selection {
         let (taken, left) = catalog.counts(name);
@@ -115,8 +117,10 @@ fn describe_brick(status: SnapshotBrickStatus, is_activated: bool) -> (String, N
 }
 
 pub fn status(gluster: &Cli, words: &[&str]) -> Result<Output, Stop> {
-    let (selection, catalog) = (parse::selection(words)?, Catalog::fetch(gluster)?);
-    let (mut text, mut nodes) = (String::new(), Vec::new());
+    let selection = parse::selection(words)?;
+    let catalog = Catalog::fetch(gluster)?;
+    let mut text = String::new();
+    let mut nodes = Vec::new();
     for Snapshot { name, id, volume, .. } in catalog.select(selection)? {
         let bricks =
             match gluster.request(&Request::Snapshot(SnapshotCommand::Status { name: name.clone() }))? {

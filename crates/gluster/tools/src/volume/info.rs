@@ -34,7 +34,9 @@ pub fn info(gluster: &Cli, name: Option<&str>) -> Result<String, Failure> {
     if gluster.options.is_xml {
         return Ok(xml::info(&wanted, name.is_some()));
     }
-    if let Some(name) = name.filter(|_| wanted.is_empty()) {
+    if let Some(name) = name
+        && wanted.is_empty()
+    {
         return Err(Failure::Refused(format!("Volume {name} does not exist")));
     }
     if wanted.is_empty() {

@@ -81,7 +81,10 @@ pub fn top(gluster: &Cli, name: &str, what: &str, options: &[&str]) -> Result<St
     if options.first() == Some(&"nfs") {
         return Err(Failure::Refused("volumes are not exported by NFS".into()));
     }
-    let (mut brick, mut files_max, mut size, mut count) = (None, FILES_MAX, None, None);
+    let mut brick = None;
+    let mut files_max = FILES_MAX;
+    let mut size = None;
+    let mut count = None;
     for option in options.chunks(2) {
         match option {
             ["brick", spec] => brick = Some(bricks::require_brick(spec)?),

@@ -31,7 +31,8 @@ pub fn percent(text: &str) -> Option<f64> {
 
 impl Comparison {
     fn of(figures: &QuotaFigures, kind: LimitKind, default: &str) -> Option<Self> {
-        let ((hard, own_percent), (bytes, files, directories)) = (figures.limit?, figures.usage?);
+        let (hard, own_percent) = figures.limit?;
+        let (bytes, files, directories) = figures.usage?;
         let used = if kind == LimitKind::Usage { bytes } else { files.saturating_add(directories) };
         let (soft_percent, soft) = match own_percent {
             ..0 => (default.to_owned(), (percent(default).unwrap_or(0.0) * hard as f64 / 100.0) as i64),
@@ -66,7 +67,8 @@ fn padded(path: &str, bytes: usize) -> String {
 }
 
 fn text_row(path: &str, figures: &QuotaFigures, kind: LimitKind, default: &str) -> String {
-    let (short, path) = (padded(path, 36), padded(path, 40));
+    let short = padded(path, 36);
+    let path = padded(path, 40);
     match (kind, figures.usage, Comparison::of(figures, kind, default)) {
         (LimitKind::Usage, None, _) => {
             format!("{path} {NONE:>7} {NONE:>9} {NONE:>10} {NONE:>7} {NONE:>15} {NONE:>20}\n")

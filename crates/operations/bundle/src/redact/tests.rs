@@ -59,7 +59,8 @@ fn learned_secrets_are_removed_in_other_spellings_and_where_they_overlap() {
 fn hostile_text_causes_no_panic() {
     let parts =
         ["shared-secret", "passwd", "token", "=", ":", "\"", "'", "\\", "\n", " ", "#", "ä", "\u{a0}", ";"];
-    let (mut random, redactor) = (fastrand::Rng::with_seed(1), redactor(""));
+    let mut random = fastrand::Rng::with_seed(1);
+    let redactor = redactor("");
     for _ in 0..2000 {
         let text: String = (0..12).map(|_| parts[random.usize(..parts.len())]).collect();
         assert!(

@@ -94,7 +94,9 @@ pub fn collect(root: &Path) -> anyhow::Result<(Entries, Vec<String>)> {
 
 fn read(root: &Path) -> anyhow::Result<(Entries, Vec<String>)> {
     let [users, groups] = Accounts::of(root);
-    let (mut entries, mut warnings, mut room) = (Entries::new(), Vec::new(), BYTES_MAX);
+    let mut entries = Entries::new();
+    let mut warnings = Vec::new();
+    let mut room = BYTES_MAX;
     for top in OWN.iter().chain(&SHARED).map(|path| root.join(path)).filter(|path| path.exists()) {
         for found in WalkDir::new(top).follow_links(true).sort_by_file_name() {
             let path = match found {
@@ -114,7 +116,8 @@ fn read(root: &Path) -> anyhow::Result<(Entries, Vec<String>)> {
                     continue;
                 }
             };
-            let (user, group) = (users.name(file.uid()), groups.name(file.gid()));
+            let user = users.name(file.uid());
+            let group = groups.name(file.gid());
             let entry = Entry { mode: file.mode() & 0o777, user, group, contents };
             entries.insert(path.strip_prefix(root)?.to_owned(), entry);
         }

@@ -40,7 +40,8 @@ pub fn run(backup: &Backup, root: &Path, host: &str, options: &Options) -> anyho
         // Pacemaker would refuse the CIB over its checksum of the previous one.
         remove_if_present(&root.join(CIB).with_extension("xml.sig"))?;
     }
-    let (accounts, mut unknown) = (Accounts::of(root), BTreeSet::new());
+    let accounts = Accounts::of(root);
+    let mut unknown = BTreeSet::new();
     for (path, entry) in &chosen {
         let [user, group] =
             [(&accounts[0], &entry.user), (&accounts[1], &entry.group)].map(|(known, name)| {

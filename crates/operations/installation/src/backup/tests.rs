@@ -35,8 +35,8 @@ fn archive() -> Vec<u8> {
     let root = node(&[KEY, IDENTITY, PEER, VOLUME, CIB, LOG, VIEWS], "saved");
     let (entries, warnings) = contents::collect(root.path()).unwrap();
     assert_eq!(warnings, [""; 0]);
-    let (backup, mut bytes) =
-        (Backup { host: "a".into(), products: ["drbd".into()].into(), entries }, Vec::new());
+    let backup = Backup { host: "a".into(), products: ["drbd".into()].into(), entries };
+    let mut bytes = Vec::new();
     backup.write(&mut bytes).unwrap();
     assert_eq!(Backup::read(&bytes[..]).unwrap(), backup);
     bytes
@@ -127,7 +127,8 @@ fn an_archive_with_other_members_is_refused() {
         Backup::read(&gzip.finish().unwrap()[..]).map_err(|error| format!("{error:#}"))
     };
     let manifest = |text| ("lockstep-backup.json", EntryType::Regular, text);
-    let (first, file) = (manifest(r#"{"version":1}"#), |path| (path, EntryType::Regular, ""));
+    let first = manifest(r#"{"version":1}"#);
+    let file = |path| (path, EntryType::Regular, "");
     assert_eq!(read(&[first, file(KEY)]).unwrap().entries[Path::new(KEY)].mode, 0o755);
     for (members, reason) in [
         (&[file(KEY)][..], "has not written it"),

@@ -75,7 +75,8 @@ impl Shelter {
             }
         }
         for relative in FILES.into_iter().filter_map(is_used) {
-            let (path, copy) = (self.root.join(relative), self.copies.join(relative));
+            let path = self.root.join(relative);
+            let copy = self.copies.join(relative);
             copy_missing(&path, &copy)?;
             // dpkg deletes the target of a configuration file that is a link.
             if path.is_symlink() && path.is_file() {
@@ -343,7 +344,8 @@ mod tests {
     #[test]
     fn a_crash_before_an_exchange_loses_nothing() {
         let node = Node::new();
-        let (before, path) = (node.listing(), node.path("var/lib/glusterd"));
+        let before = node.listing();
+        let path = node.path("var/lib/glusterd");
         let shelter = node.guard("drbd");
         symlink(link_target(&path), aside(&path)).unwrap();
         shelter.close().unwrap();

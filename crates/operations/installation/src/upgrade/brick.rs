@@ -90,7 +90,8 @@ fn restart_brick(volume: &Volume, index: usize, clients: usize) -> anyhow::Resul
             force: false,
         })
     })?;
-    let (role, restarted) = (ProcessRole::Brick(brick), Instant::now());
+    let role = ProcessRole::Brick(brick);
+    let restarted = Instant::now();
     retry(|| {
         let processes = processes(volume)?;
         let is_back =

@@ -80,7 +80,8 @@ pub fn set(lab: &Lab, wanted: &str, jump: Jump) -> Result<()> {
 /// Returns the command arguments and the description of a clock offset.
 pub fn describe(server: &str, ahead_ms: i64) -> ([String; 3], String) {
     let text = format_offset(ahead_ms);
-    let (amount, way) = (&text[1..], if ahead_ms < 0 { "behind" } else { "ahead" });
+    let amount = &text[1..];
+    let way = if ahead_ms < 0 { "behind" } else { "ahead" };
     let meaning = format!("the clock of server {server} is {amount} {way}");
     (["clock".to_owned(), server.to_owned(), text], meaning)
 }

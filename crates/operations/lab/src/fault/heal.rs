@@ -18,7 +18,8 @@ pub fn partitions(lab: &Lab, between: Option<(&str, &str)>) -> Result<()> {
     let mut records = Records::load(lab)?;
     match between {
         Some((a, b)) => {
-            let (a, b) = (records.server("fault heal", a)?.id, records.server("fault heal", b)?.id);
+            let a = records.server("fault heal", a)?.id;
+            let b = records.server("fault heal", b)?.id;
             records.faults.partitions.retain(|silence| !silence.is_between(a, b));
         }
         None => records.faults.partitions.clear(),

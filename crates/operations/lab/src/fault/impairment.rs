@@ -120,7 +120,8 @@ pub fn set(lab: &Lab, wanted: &str, impairment: Impairment, direction: Direction
 /// `lockstep lab fault` arguments that set it, and a description. `cable` is the interface name to use in
 /// both.
 pub fn active(cable: &str, link: &ImpairedLink) -> Vec<(Vec<String>, String)> {
-    let (inbound, outbound) = (Impairment::all(&link.inbound), Impairment::all(&link.outbound));
+    let inbound = Impairment::all(&link.inbound);
+    let outbound = Impairment::all(&link.outbound);
     let both: Vec<Impairment> =
         inbound.iter().copied().filter(|impairment| outbound.contains(impairment)).collect();
     let only = |impairments: &[Impairment], direction: Direction| -> Vec<(Impairment, Direction)> {

@@ -77,7 +77,8 @@ fn partitions(records: &Records) -> Vec<ActiveFault> {
         if records.faults.partitions[..place].contains(&rule.reversed()) {
             continue;
         }
-        let (a, b) = (name(rule.from), name(rule.to));
+        let a = name(rule.from);
+        let b = name(rule.to);
         let parts = [Component::Server(rule.from), Component::Server(rule.to)];
         if !records.faults.partitions.contains(&rule.reversed()) {
             all.push(

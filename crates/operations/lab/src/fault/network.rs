@@ -12,8 +12,8 @@ use crate::state::Records;
 pub fn partition(lab: &Lab, a: &str, b: &str, one_way: bool) -> Result<()> {
     let lock = lab.lock()?;
     let mut records = Records::load(lab)?;
-    let (a, b) =
-        (records.server("fault partition", a)?.clone(), records.server("fault partition", b)?.clone());
+    let a = records.server("fault partition", a)?.clone();
+    let b = records.server("fault partition", b)?.clone();
     if a.id == b.id {
         return Err(Error::refused(format!(
             "fault partition: both arguments name {}; give two different servers",

@@ -48,7 +48,8 @@ impl DelayQueue {
     /// Queues or drops a frame that arrives at `now`. Always draws two random numbers, so that the loss
     /// pattern does not depend on other impairments.
     pub fn push(&mut self, now: Duration, frame: Vec<u8>, wire_bytes: usize) {
-        let (loss, jitter) = (self.random.unit() * 100.0, self.random.unit() * 2.0 - 1.0);
+        let loss = self.random.unit() * 100.0;
+        let jitter = self.random.unit() * 2.0 - 1.0;
         if loss < self.quality.loss_percent || self.queued_bytes + frame.len() > QUEUE_BYTES_MAX {
             return;
         }
@@ -129,7 +130,8 @@ mod tests {
         assert_eq!(out.len(), 1000);
         assert!(out.is_sorted(), "frames overtook each other");
         let took: Vec<Duration> = out.iter().map(|&(due, number)| due - MS * number).collect();
-        let (shortest, longest) = (took.iter().min().expect("some"), took.iter().max().expect("some"));
+        let shortest = took.iter().min().expect("some");
+        let longest = took.iter().max().expect("some");
         assert!(*shortest >= MS * 15 && *longest <= MS * 25 && *longest - *shortest > MS * 5, "{took:?}");
     }
 

@@ -102,8 +102,9 @@ pub fn volume_list(lab: &Lab, listing: &Listing) -> Result<()> {
 pub fn snapshot_list(lab: &Lab, listing: &Listing) -> Result<()> {
     let snapshots = Records::load(lab)?.snapshots;
     let row = |snapshot: &Snapshot| {
-        let (id, volume, name) =
-            (snapshot.id.to_string(), snapshot.volume.to_string(), snapshot.name.clone());
+        let id = snapshot.id.to_string();
+        let volume = snapshot.volume.to_string();
+        let name = snapshot.name.clone();
         vec![id, volume, "available".to_owned(), name, snapshot.size_gib.to_string()]
     };
     let rows: Vec<_> = snapshots.iter().map(row).collect();

@@ -99,7 +99,8 @@ mod tests {
     #[test]
     fn only_what_is_added_and_only_up_to_the_limit() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (source, target) = (directory.path().join("log"), directory.path().join("copy"));
+        let source = directory.path().join("log");
+        let target = directory.path().join("copy");
         let add = |text: &str| {
             use std::io::Write;
             let file = fs::File::options().create(true).append(true).open(&source);

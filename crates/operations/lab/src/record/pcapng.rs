@@ -185,7 +185,8 @@ mod tests {
         let word = |at: &[u8]| u32::from_le_bytes(at[..4].try_into().expect("four bytes"));
         let mut blocks = Vec::new();
         while !file.is_empty() {
-            let (kind, length) = (word(file), word(&file[4..]) as usize);
+            let kind = word(file);
+            let length = word(&file[4..]) as usize;
             assert_eq!(length % 4, 0, "blocks are multiples of four bytes");
             assert_eq!(word(&file[length - 4..]) as usize, length, "the length stands at both ends");
             blocks.push((kind, file[8..length - 4].to_vec()));

@@ -68,7 +68,9 @@ impl OpenVolume {
             (record.kind == VolumeKind::Volatile).then(|| Mutex::new(WriteCache::new(record.seed)));
         let cut = RwLock::new(cut_marker(lab, record.id, record.generation).exists());
         let faults = Faults::new(record.faults.clone());
-        let (id, generation, written) = (record.id, record.generation, AtomicBool::new(false));
+        let id = record.id;
+        let generation = record.generation;
+        let written = AtomicBool::new(false);
         Ok(Self { id, generation, file, size_bytes, cut, unflushed, written, faults })
     }
 

@@ -164,7 +164,9 @@ impl DiskWatcher {
         device: String,
         loop_device: LoopDevice,
     ) -> Result<WatchedDisk> {
-        let (watch, partitions, reading) = (0, Vec::new(), ReaderState::Idle);
+        let watch = 0;
+        let partitions = Vec::new();
+        let reading = ReaderState::Idle;
         let mut watched = WatchedDisk { incarnation, device, loop_device, watch, partitions, reading };
         let numbers = loop_device.device().context(|| format!("find {}", loop_device.node().display()))?;
         let node = watched.node("");
@@ -181,7 +183,9 @@ impl DiskWatcher {
             return;
         }
         watched.reading = ReaderState::Running;
-        let (watch, loop_device, device) = (self.clone(), watched.loop_device, watched.device.clone());
+        let watch = self.clone();
+        let loop_device = watched.loop_device;
+        let device = watched.device.clone();
         let read = move || {
             loop {
                 // Enable the kernel's scan only after a successful read, so that it cannot block on a hung

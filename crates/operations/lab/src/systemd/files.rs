@@ -97,7 +97,8 @@ const ALWAYS_ENABLED: &[(&str, &str)] = &[
 pub fn first_boot(root: &Path, server: &Server) -> Result<()> {
     let enabled = root.join("etc/systemd/system");
     for entry in fs::read_dir(&enabled).into_iter().flatten().flatten() {
-        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+        let path = entry.path();
+        let name = entry.file_name().to_string_lossy().into_owned();
         let done = if name.ends_with(".wants") || name.ends_with(".requires") {
             fs::remove_dir_all(&path)
         } else if path.is_symlink() {

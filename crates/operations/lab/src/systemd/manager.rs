@@ -113,7 +113,8 @@ fn receive(reader: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
     reader.read_exact(&mut head)?;
     let number =
         |at: usize| u32::from_ne_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]) as usize;
-    let (body_bytes, field_bytes) = (number(4), number(12));
+    let body_bytes = number(4);
+    let field_bytes = number(12);
     if body_bytes > MESSAGE_BYTES_MAX || field_bytes > MESSAGE_BYTES_MAX {
         return Err(malformed());
     }

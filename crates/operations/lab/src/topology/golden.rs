@@ -121,7 +121,8 @@ fn the_tutorials_two_servers_with_faults() {
 #[test]
 fn more_servers_than_fit_side_by_side() {
     let [public, service] = built_in();
-    let (management, clients) = (tenant(25, "storageManagement", false), tenant(50, "storageClients", false));
+    let management = tenant(25, "storageManagement", false);
+    let clients = tenant(50, "storageClients", false);
     let mut records = Records::default();
     for number in 0..7_u8 {
         let name = format!("gluster-0{number}");

@@ -186,7 +186,8 @@ fn cable(pen: &mut Pen, topology: &Topology, interface: &Interface, x: i32, from
 fn bar(pen: &mut Pen, layout: &Layout, topology: &Topology, segment: usize, top: i32) {
     let network = &topology.networks[segment];
     let broken = if network.cut { " broken" } else { "" };
-    let (left, width) = (layout.left, layout.content_width());
+    let left = layout.left;
+    let width = layout.content_width();
     pen.rect("page", left, top, width, BAR, 6);
     pen.rect(&format!("bar {}{broken}", hue(segment)), left, top, width, BAR, 6);
     let mut addresses = network.cidr.to_string();
@@ -229,7 +230,8 @@ fn server_height(server: &ServerView) -> i32 {
 }
 
 fn draw_server(pen: &mut Pen, layout: &Layout, column: usize, server: &ServerView, top: i32, height: i32) {
-    let (left, width) = (layout.server_left(column), layout.server_width);
+    let left = layout.server_left(column);
+    let width = layout.server_width;
     let state = match server.status {
         "ACTIVE" => "on",
         "SHUTOFF" => "off",
@@ -266,7 +268,9 @@ fn draw_server(pen: &mut Pen, layout: &Layout, column: usize, server: &ServerVie
         pen.text("mono muted", Anchor::Start, left + 12, baseline, &interface.name);
         pen.text("mono", Anchor::Start, left + 52, baseline, &interface.address.to_string());
         let right = left + width - 12;
-        if let Some(mbit_per_s) = interface.mbit_per_s.filter(|_| interface.faults.is_empty()) {
+        if let Some(mbit_per_s) = interface.mbit_per_s
+            && interface.faults.is_empty()
+        {
             pen.text("mono muted", Anchor::End, right, baseline, &format!("{mbit_per_s} Mb/s"));
         }
         badges(pen, &interface.faults, left + width - 6, baseline - 4);

@@ -178,7 +178,8 @@ fn fault(lab: &Lab, volume: &Volume, what: &Action) -> Result<VolumeFault> {
     }
     let seed = seed.unwrap_or_else(|| volume.seed.wrapping_add(volume.faults.len() as u64));
     let (chosen_at, chosen_bit) = choose_bit(lab, volume, range, seed)?;
-    let (at, bit) = (at.unwrap_or(chosen_at), bit.unwrap_or(chosen_bit));
+    let at = at.unwrap_or(chosen_at);
+    let bit = bit.unwrap_or(chosen_bit);
     if at >= size {
         return refused(format!(
             "byte {at} is beyond volume {}, which has {size} bytes",

@@ -37,7 +37,8 @@ pub fn version_9(system: &System, report: &mut Report) {
 
 fn protocol(resource: &Resource, report: &mut Report) {
     let Some(protocol) = resource.get("protocol").filter(|protocol| protocol.text != "C") else { return };
-    let (name, letter) = (&resource.name, &protocol.text);
+    let name = &resource.name;
+    let letter = &protocol.text;
     if resource.dual_primary().is_some() {
         let reason = format!("{name} will not connect: two primaries need protocol C, not {letter}");
         report.add(Code::DrbdDualPrimaryProtocol, &protocol.at, reason);
@@ -70,7 +71,8 @@ fn addresses(resource: &Resource, report: &mut Report) {
 }
 
 fn authentication(resource: &Resource, report: &mut Report) {
-    let (secret, algorithm) = (resource.get("shared-secret"), resource.get("cram-hmac-alg"));
+    let secret = resource.get("shared-secret");
+    let algorithm = resource.get("cram-hmac-alg");
     let why = match (secret, algorithm) {
         (Some(_), Some(_)) => return,
         _ if resource.get("tls").is_some_and(|tls| tls.is_on()) => return,
@@ -87,7 +89,9 @@ fn authentication(resource: &Resource, report: &mut Report) {
 fn timeouts(resource: &Resource, report: &mut Report) {
     let Some(timeout) = resource.get("timeout") else { return };
     let net = effective::net_options(&resource.settings, "");
-    let (seconds, ping, connect) = (f64::from(net.timeout_ds) / 10.0, net.ping_int_s, net.connect_int_s);
+    let seconds = f64::from(net.timeout_ds) / 10.0;
+    let ping = net.ping_int_s;
+    let connect = net.connect_int_s;
     if seconds >= f64::from(ping.min(connect)) {
         let reason = format!(
             "timeout is {seconds} s, but drbd.conf(5) wants it below ping-int ({ping} s) and connect-int ({connect} s); \

@@ -34,7 +34,8 @@ impl Handler {
 }
 
 pub fn check(resource: &Resource, system: &System, report: &mut Report) {
-    let (names, handler) = (node_names(system), Handler::of(resource));
+    let names = node_names(system);
+    let handler = Handler::of(resource);
     if names.is_empty() {
         return;
     }

@@ -162,9 +162,12 @@ fn quorum_ignored(policy: &Value, lacks_fencing: bool, system: &System, report: 
 /// Reports the ways in which a DRBD resource can get into a split brain. `of_cluster` lists the reasons why
 /// the cluster manager would not stop a lost node.
 fn resource_fencing(resource: &Resource, of_cluster: &[String], system: &System, report: &mut Report) {
-    let (name, policy) = (&resource.name, resource.fencing());
+    let name = &resource.name;
+    let policy = resource.fencing();
     let mut gap = policy.is_none().then_some("DRBD has no fencing policy");
-    if let Some(policy) = policy.filter(|_| resource.get("fence-peer").is_none()) {
+    if let Some(policy) = policy
+        && resource.get("fence-peer").is_none()
+    {
         let reason =
             format!("{name} has `fencing {}` but no fence-peer handler to carry it out", policy.text);
         report.add(Code::DrbdFenceHandlerMissing, &policy.at, reason);

@@ -160,19 +160,22 @@ fn reachability(service: &Service, system: &System, report: &mut Report) {
     let remote = sources.into_iter().filter(|source| !source.is_some_and(|source| source.is_loopback()));
     let Some((source, at)) = remote.filter_map(blocker).nth(tolerated) else { return };
     let from = source.map_or("the other servers".into(), |source| source.to_string());
-    let (protocol, ports) = (service.protocol, port_range(&service.ports[0], '-'));
+    let protocol = service.protocol;
+    let ports = port_range(&service.ports[0], '-');
     let reason = format!("this blocks {protocol} port {ports} from {from}, needed by {}", service.name);
     let mend = opening(system.firewalls[0].dialect, service, source);
     report.add(Code::FirewallBlocksPort, at, reason).mend(mend).note_if(!service.is_certain);
 }
 
 fn port_range(ports: &RangeInclusive<u16>, separator: char) -> String {
-    let (low, high) = (ports.start(), ports.end());
+    let low = ports.start();
+    let high = ports.end();
     if low == high { low.to_string() } else { format!("{low}{separator}{high}") }
 }
 
 fn opening(dialect: Dialect, service: &Service, source: Option<Ipv4Addr>) -> String {
-    let (protocol, source) = (service.protocol, source.map_or("PEER".into(), |source| source.to_string()));
+    let protocol = service.protocol;
+    let source = source.map_or("PEER".into(), |source| source.to_string());
     let [colon, dash] = [':', '-'].map(|separator| port_range(&service.ports[0], separator));
     match dialect {
         Dialect::Iptables => format!(

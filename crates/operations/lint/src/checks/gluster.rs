@@ -47,14 +47,17 @@ fn unsupported(volume: &Volume, report: &mut Report) {
     };
     for (key, value) in volume.settings.iter().filter(|(key, _)| !is_replaced(key, is_on)) {
         // Options of the whole pool are noted once, where they are read.
-        if let Some(finding) = Finding::of(FileKind::Info, key, &value.text).filter(|_| !is_global(key)) {
+        if let Some(finding) = Finding::of(FileKind::Info, key, &value.text)
+            && !is_global(key)
+        {
             report.add(Code::Unsupported, &value.at, format!("volume {}: {}", volume.name, finding.setting));
         }
     }
 }
 
 fn redundancy(volume: &Volume, layout: &Layout<'_>, report: &mut Report) {
-    let (name, size) = (&volume.name, volume.set_size());
+    let name = &volume.name;
+    let size = volume.set_size();
     report.add(Code::VolumeSurvival, &volume.at, format!("{name}: {}", layout.describe()));
     for (set, bricks) in layout.sets.iter().zip(volume.bricks.chunks(size)) {
         let is_fatal =
@@ -100,25 +103,28 @@ fn access(volume: &Volume, system: &System, report: &mut Report) {
     let of_bricks = volume.bricks.iter().filter_map(|brick| brick.host.parse().ok());
     let known: Vec<Ipv4Addr> =
         in_hosts.chain(own).chain(of_bricks).filter(|address| !address.is_loopback()).collect();
-    for pattern in allow.text.split(',').map(str::trim).filter(|_| !known.is_empty()) {
-        // Host names and subdirectory rules cannot be judged.
-        let Some(example) = subnet(&pattern.replace('*', "0"), None).filter(|net| !net.addr().is_loopback())
-        else {
-            continue;
-        };
-        let chars = |text: &str| text.chars().collect::<Vec<_>>();
-        let is_near = |address: &Ipv4Addr| {
-            example.contains(address)
-                || example.addr().octets()[..3] == address.octets()[..3]
-                || conf::include::name_matches(&chars(pattern), &chars(&address.to_string()))
-        };
-        if !known.iter().any(is_near) && network.interface_to(example.addr()).is_none() {
-            let is_typo = known.iter().any(|model| corrected(example.addr(), *model).is_some());
-            let reason = format!(
-                "auth.allow of {} has {pattern}, which is on no network that these files mention",
-                volume.name
-            );
-            report.add(Code::GlusterAllowUnknownNetwork, &allow.at, reason).note_if(!is_typo);
+    if !known.is_empty() {
+        for pattern in allow.text.split(',').map(str::trim) {
+            // Host names and subdirectory rules cannot be judged.
+            let Some(example) =
+                subnet(&pattern.replace('*', "0"), None).filter(|net| !net.addr().is_loopback())
+            else {
+                continue;
+            };
+            let chars = |text: &str| text.chars().collect::<Vec<_>>();
+            let is_near = |address: &Ipv4Addr| {
+                example.contains(address)
+                    || example.addr().octets()[..3] == address.octets()[..3]
+                    || conf::include::name_matches(&chars(pattern), &chars(&address.to_string()))
+            };
+            if !known.iter().any(is_near) && network.interface_to(example.addr()).is_none() {
+                let is_typo = known.iter().any(|model| corrected(example.addr(), *model).is_some());
+                let reason = format!(
+                    "auth.allow of {} has {pattern}, which is on no network that these files mention",
+                    volume.name
+                );
+                report.add(Code::GlusterAllowUnknownNetwork, &allow.at, reason).note_if(!is_typo);
+            }
         }
     }
 }

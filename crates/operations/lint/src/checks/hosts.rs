@@ -173,7 +173,8 @@ fn networks(system: &System) -> impl Iterator<Item = Ipv4Net> {
 /// Guesses the private address that was meant if `address` is public only through a typo. That is assumed if
 /// its first three octets differ from those of the private address `model` in just the first or the second.
 pub fn corrected(address: Ipv4Addr, model: Ipv4Addr) -> Option<Ipv4Addr> {
-    let ([a, b, c, host], [x, y, z, _]) = (address.octets(), model.octets());
+    let [a, b, c, host] = address.octets();
+    let [x, y, z, _] = model.octets();
     let is_public = !address.is_private() && !address.is_documentation() && !address.is_loopback();
     (is_public && model.is_private() && (a == x || b == y) && c == z).then(|| Ipv4Addr::new(x, y, z, host))
 }

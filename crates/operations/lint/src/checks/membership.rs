@@ -32,7 +32,8 @@ pub fn check(system: &System, report: &mut Report) {
 }
 
 fn authentication(corosync: &Cluster, is_ignored: bool, report: &mut Report) {
-    let (hash, secauth) = (corosync.get("crypto_hash"), corosync.get("secauth"));
+    let hash = corosync.get("crypto_hash");
+    let secauth = corosync.get("secauth");
     let (at, cause) = match (hash, secauth) {
         (Some(hash), _) if hash.text == "none" => (&hash.at, "crypto_hash: none"),
         (None, Some(secauth)) if secauth.text == "off" => (&secauth.at, "secauth: off"),
@@ -63,7 +64,8 @@ fn cman_authentication(cman: &Cluster, report: &mut Report) {
 }
 
 fn both_files(corosync: &Cluster, cman: &Cluster, uses_cman: bool, report: &mut Report) {
-    let (wanted, actual) = (Timeouts::of_corosync(corosync), Timeouts::of_cman(cman));
+    let wanted = Timeouts::of_corosync(corosync);
+    let actual = Timeouts::of_cman(cman);
     let timeouts = [
         ("token", wanted.token_ms, actual.token_ms),
         ("consensus", wanted.consensus_ms, actual.consensus_ms),
@@ -76,7 +78,8 @@ fn both_files(corosync: &Cluster, cman: &Cluster, uses_cman: bool, report: &mut 
     if lost.is_empty() {
         report.add(Code::CorosyncConfIgnored, &corosync.totem_at, reason).note_if(true);
     } else {
-        let (token, consensus) = (wanted.token_ms, wanted.consensus_ms);
+        let token = wanted.token_ms;
+        let consensus = wanted.consensus_ms;
         report
             .add(Code::CorosyncConfIgnored, &corosync.totem_at, format!("{reason}: {}", lost.join("; ")))
             .mend(format!("put `<totem token=\"{token}\" consensus=\"{consensus}\"/>` into cluster.conf"));
@@ -84,7 +87,8 @@ fn both_files(corosync: &Cluster, cman: &Cluster, uses_cman: bool, report: &mut 
 }
 
 fn quorum(cluster: &Cluster, system: &System, report: &mut Report) {
-    let (count, is_cman) = (cluster.nodes.len(), system.uses_cman());
+    let count = cluster.nodes.len();
+    let is_cman = system.uses_cman();
     if let Some(two_node) = cluster.two_node() {
         let (reason, mend) = match count {
             3.. => (format!("two_node is set, but there are {count} nodes"), "remove two_node"),
@@ -158,12 +162,15 @@ impl fmt::Display for Timeouts {
 fn short_timeouts(cluster: &Cluster, is_cman: bool, report: &mut Report) {
     let Timeouts { token_ms, consensus_ms } =
         if is_cman { Timeouts::of_cman(cluster) } else { Timeouts::of_corosync(cluster) };
-    if let Some(token) = cluster.get("token").filter(|_| token_ms < OLD_TOKEN_MS) {
+    if let Some(token) = cluster.get("token")
+        && token_ms < OLD_TOKEN_MS
+    {
         let reason = format!("a pause of {token_ms} ms is enough for a healthy node to be suspected");
         report.add(Code::CorosyncTimeoutShort, &token.at, reason).mend(format!("raise token to {TOKEN_MS}"));
     }
-    if let Some(consensus) =
-        cluster.get("consensus").filter(|_| cluster.nodes.len() > 2 && consensus_ms < token_ms)
+    if let Some(consensus) = cluster.get("consensus")
+        && cluster.nodes.len() > 2
+        && consensus_ms < token_ms
     {
         let reason = format!("consensus {consensus_ms} is below the effective token {token_ms}");
         report.add(Code::CorosyncTimeoutShort, &consensus.at, reason).mend("remove consensus");

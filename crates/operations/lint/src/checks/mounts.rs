@@ -36,7 +36,8 @@ pub fn check(system: &System, report: &mut Report) {
 }
 
 fn on_drbd(mount: &Mount, resource: &Resource, report: &mut Report) {
-    let (kind, name) = (&mount.kind, &resource.name);
+    let kind = &mount.kind;
+    let name = &resource.name;
     let promoted = resource.get("become-primary-on");
     let is_everywhere = match mount.owner {
         Owner::Cluster { is_cloned: false, .. } => return,
@@ -92,7 +93,8 @@ fn unknown_device(mount: &Mount, system: &System, report: &mut Report) {
 }
 
 fn on_gluster(mount: &Mount, source: &Source<'_>, system: &System, report: &mut Report) {
-    let (server, volume) = (source.servers[0], source.volume);
+    let server = source.servers[0];
+    let volume = source.volume;
     let volumes = &system.gluster.volumes;
     let is_local = is_loopback(server) || system.network.is_this_host(server);
     let is_round_robin =

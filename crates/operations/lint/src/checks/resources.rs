@@ -62,10 +62,12 @@ fn node_names(cib: &Cib, system: &System, report: &mut Report) {
 fn resource_names(cib: &Cib, report: &mut Report) {
     let primitives = cib.primitives.iter().map(|primitive| &primitive.id);
     let known: BTreeSet<_> = primitives.chain(cib.containers.iter().map(|container| &container.id)).collect();
-    for constraint in cib.constraints.iter().filter(|_| !known.is_empty()) {
-        if let Some(unknown) = constraint.resources.iter().find(|id| !known.contains(id)) {
-            let reason = format!("{} names {unknown}, and there is no such resource", constraint.id);
-            report.add(Code::CrmUnknownResource, &constraint.at, reason);
+    if !known.is_empty() {
+        for constraint in cib.constraints.iter() {
+            if let Some(unknown) = constraint.resources.iter().find(|id| !known.contains(id)) {
+                let reason = format!("{} names {unknown}, and there is no such resource", constraint.id);
+                report.add(Code::CrmUnknownResource, &constraint.at, reason);
+            }
         }
     }
 }
@@ -127,7 +129,8 @@ fn constraints(mount: &Mount, cib: &Cib, system: &System, report: &mut Report) {
     let Some(clone) = resource.and_then(|resource| cib.clone_of(&cib.manager_of(&resource.name)?.id)) else {
         return;
     };
-    let (drbd, device) = (&clone.id, &mount.device);
+    let drbd = &clone.id;
+    let device = &mount.device;
     let own = cib.clone_of(id).map_or(id, |clone| &clone.id);
     if !cib.connects(id, drbd, true) {
         report

@@ -30,7 +30,9 @@ pub struct Layout<'a> {
 
 impl<'a> Layout<'a> {
     pub fn of(volume: &'a Volume, system: &System) -> Self {
-        let (mut servers, mut identities, mut bricks) = (Vec::new(), Vec::new(), Vec::new());
+        let mut servers = Vec::new();
+        let mut identities = Vec::new();
+        let mut bricks = Vec::new();
         for brick in &volume.bricks {
             let peer = system.gluster.peers.iter().find(|peer| peer.names.contains(&brick.host));
             let name = peer.map_or(&brick.host, |peer| &peer.names[0]);

@@ -141,7 +141,8 @@ impl Root {
     /// checks.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         let mut pending: Vec<OsString> = path.iter().rev().map(Into::into).collect();
-        let (mut resolved, mut links) = (PathBuf::from("/"), 0);
+        let mut resolved = PathBuf::from("/");
+        let mut links = 0;
         while let Some(name) = pending.pop() {
             if name == ".." {
                 resolved.pop();

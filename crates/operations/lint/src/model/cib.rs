@@ -128,7 +128,8 @@ impl Cib {
                 neighbours.entry(member).or_default().push(id);
             }
         }
-        let (mut reached, mut pending) = (BTreeSet::new(), vec![from]);
+        let mut reached = BTreeSet::new();
+        let mut pending = vec![from];
         while let Some(id) = pending.pop() {
             reached.insert(id);
             pending.extend(neighbours.remove(id).unwrap_or_default());
@@ -176,7 +177,8 @@ impl Cib {
     }
 
     fn add(&mut self, element: &Element, document: &Document) {
-        let (id, at) = (element.id().to_owned(), document.at(element.offset));
+        let id = element.id().to_owned();
+        let at = document.at(element.offset);
         let attribute = |name| element.get(name).unwrap_or_default().to_owned();
         let sets = |name| element.all(name).flat_map(|set| pairs(set, document)).collect();
         match element.name.as_str() {
@@ -239,7 +241,8 @@ pub fn read(root: &Root, report: &mut Report) -> Option<Cib> {
 }
 
 fn read_xml(document: &Document, report: &mut Report) -> Option<Cib> {
-    let (xml, mut cib) = (document.xml(report)?, Cib::default());
+    let xml = document.xml(report)?;
+    let mut cib = Cib::default();
     for element in xml.child("configuration").unwrap_or(&xml).descendants() {
         cib.add(element, document);
     }
@@ -269,7 +272,8 @@ fn read_text(document: &Document, report: &mut Report) -> Option<Cib> {
         let at = document.at(error.span().unwrap_or_default().start);
         report.add(Code::Syntax, &at, "a quote is not closed, so the file was not checked").mend("close it");
     });
-    let (mut cib, mut elements) = (Cib::default(), Vec::new());
+    let mut cib = Cib::default();
+    let mut elements = Vec::new();
     for statement in statements.ok()? {
         let at = document.at(statement.offset);
         let Some(keyword) = statement.keyword else {

@@ -199,7 +199,8 @@ pub fn read_cman(root: &Root, report: &mut Report) -> Option<Cluster> {
 }
 
 fn cman_node(node: &Element, cluster: &Element, document: &Document, report: &mut Report) -> Node {
-    let (name, at) = (node.get("name").unwrap_or_default(), document.at(node.offset));
+    let name = node.get("name").unwrap_or_default();
+    let at = document.at(node.offset);
     let mut fence_agents = Vec::new();
     for used in node.descendants().into_iter().filter(|element| element.name == "device") {
         let mut defined = cluster.all("fencedevices").flat_map(|devices| &devices.children);

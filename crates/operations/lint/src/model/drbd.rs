@@ -200,7 +200,8 @@ impl Reader<'_> {
     }
 
     fn resource(&self, resource: &model::Resource) -> Resource {
-        let (name, sections) = (resource.name.text.clone(), &resource.sections);
+        let name = resource.name.text.clone();
+        let sections = &resource.sections;
         let of_volume = resource.hosts.iter().flat_map(|host| &host.volumes).take(1).map(|v| &v.disk_options);
         let all = [&sections.net, &sections.disk, &sections.handlers].into_iter().chain(of_volume);
         let settings: Vec<_> = all.flatten().cloned().collect();

@@ -132,7 +132,8 @@ impl Condition {
 
     fn matches(&self, packet: &Packet<'_>) -> Match {
         let certainly = |is_so| if is_so { Match::Yes } else { Match::No };
-        let (low, high) = (packet.ports.start(), packet.ports.end());
+        let low = packet.ports.start();
+        let high = packet.ports.end();
         match self {
             Self::Protocol(names) => certainly(names.iter().any(|name| name == packet.protocol)),
             Self::Port(ranges) if ranges.iter().any(|r| r.contains(low) && r.contains(high)) => Match::Yes,

@@ -69,7 +69,9 @@ impl Volume {
     /// Returns this GlusterFS volume if lint can check it. Otherwise adds a finding and returns `None`: if it
     /// is tiered, has too many bricks, or its bricks do not divide into whole replica or disperse sets.
     pub fn validated(self, report: &mut Report) -> Option<Self> {
-        let (name, bricks, size) = (&self.name, self.bricks.len(), self.set_size());
+        let name = &self.name;
+        let bricks = self.bricks.len();
+        let size = self.set_size();
         if self.text("type") == Some("5") {
             report.add(Code::Unsupported, &self.at, format!("volume {name} is tiered, and was not checked"));
             return None;

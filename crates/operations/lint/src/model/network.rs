@@ -96,7 +96,9 @@ impl Network {
         let has_names = !document.text.contains("match:");
         for line in document.text.lines().filter_map(|line| line.split('#').next()) {
             let content = line.trim_start();
-            if let Some((key, _)) = content.split_once(':').filter(|_| !content.starts_with('-')) {
+            if let Some((key, _)) = content.split_once(':')
+                && !content.starts_with('-')
+            {
                 let indent = line.len() - content.len();
                 keys.retain(|(outer, _)| *outer < indent);
                 keys.push((indent, key));
@@ -122,7 +124,8 @@ impl Network {
     /// Reads addresses from Red Hat's ifcfg files and from systemd.network(5) files.
     fn read_assignments(&mut self, document: &Document) {
         let value = |key: &str| document.variable(key).map(|(_, value)| value);
-        let (name, mask) = (value("DEVICE").or(value("Name")), value("PREFIX").or(value("NETMASK")));
+        let name = value("DEVICE").or(value("Name"));
+        let mask = value("PREFIX").or(value("NETMASK"));
         for (key, address) in document.text.lines().filter_map(|line| line.trim().split_once('=')) {
             if key == "Address" || key.starts_with("IPADDR") {
                 self.add_interface(name, subnet(address.trim_matches(['"', '\'']), mask));

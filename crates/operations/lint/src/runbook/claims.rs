@@ -116,7 +116,8 @@ fn partition_sizes(document: &Document, report: &mut Report) {
 fn sync_progress(document: &Document, report: &mut Report) {
     for found in regex!(r"oos:([0-9]+)(?:[^\n]*\n){1,2}?[^\n]*speed: ([0-9,]+)").captures_iter(&document.text)
     {
-        let (kib, rate) = (number(&found[1]), number(&found[2]));
+        let kib = number(&found[1]);
+        let rate = number(&found[2]);
         if rate > 0.0 && kib / rate >= SLOW_SYNC_S {
             let reason = format!(
                 "this sync takes {}: {} are out of sync, at {}/s",
@@ -161,7 +162,9 @@ fn throughput(document: &Document, report: &mut Report) {
         r"(?:[Tt]hroughput|results?|measured|[MG]B/s)[^0-9.|]{1,24}([0-9][0-9.]*) ?([MG])(?:b/s|bit/s|bps)"
     );
     for found in claim.captures_iter(&document.text) {
-        let (claimed, prefix, end) = (number(&found[1]), &found[2], found.get_match().end());
+        let claimed = number(&found[1]);
+        let prefix = &found[2];
+        let end = found.get_match().end();
         let rates = regex!(r"([0-9][0-9.]*) ?([MG])B/s").captures_iter(before(&document.text, end));
         let mut rates: Vec<_> =
             rates.filter(|rate| &rate[2] == prefix).map(|rate| number(&rate[1])).collect();

@@ -41,7 +41,8 @@ fn without_crm_prompt(line: &str) -> &str {
 pub fn extract(document: &Document, commands: &[Command], report: &mut Report) -> Root {
     let lines: Vec<_> = document.lines().filter(|(_, line)| !is_comment(document, line)).collect();
     let from = |index: usize| &lines[index..lines.len().min(index + LISTING_LINES_MAX)];
-    let (mut files, mut index) = (Files::default(), 0);
+    let mut files = Files::default();
+    let mut index = 0;
     while index < lines.len() {
         index += listing(from(index), &mut files).max(1);
     }

@@ -27,7 +27,8 @@ impl Scratch {
     }
 
     pub fn of(name: &str) -> Self {
-        let (mut scratch, root) = (Self::empty(), roots().join(name));
+        let mut scratch = Self::empty();
+        let root = roots().join(name);
         for entry in walkdir::WalkDir::new(&root).sort_by_file_name().into_iter().map(Result::unwrap) {
             if entry.file_type().is_file() {
                 scratch.write(entry.path().strip_prefix(&root).unwrap(), fs::read(entry.path()).unwrap());

@@ -27,7 +27,8 @@ const HOST_FILES: [&str; 7] = [
 ];
 
 fn site() -> (Scratch, Scratch) {
-    let (mut root, mut host) = (Scratch::empty(), Scratch::empty());
+    let mut root = Scratch::empty();
+    let mut host = Scratch::empty();
     root.write("etc/drbd.conf", MIRROR);
     root.write("etc/corosync/corosync.conf", CLUSTER);
     root.write("etc/crm.conf", RESOURCES);
@@ -443,7 +444,8 @@ fn sbd_must_fit_the_cluster_and_the_host() {
             found.filter(|own| [Code::FencingSbd, Code::Unsupported, Code::HostUnfit].contains(&own.code));
         Vec::from_iter(relevant.map(|finding| format!("{}: {}", finding.line, finding.reason)))
     };
-    let (two, three) = ("two_node: 1", "device {\n votes: 1\n model: net\n net {\n host: 10.0.0.3\n }\n }");
+    let two = "two_node: 1";
+    let three = "device {\n votes: 1\n model: net\n net {\n host: 10.0.0.3\n }\n }";
     for (votes, statement, settings, is_enabled, expected) in [
         (three, WATCHDOG, "", true, ""),
         (three, "property stonith-watchdog-timeout=-1", "SBD_WATCHDOG_TIMEOUT=30", true, ""),

@@ -92,7 +92,8 @@ fn all_mends_together_leave_only_notes() {
 
 #[test]
 fn listings_in_a_document_are_checked_like_files() {
-    let (root, mut document) = (Scratch::of(DRBD), Scratch::empty());
+    let root = Scratch::of(DRBD);
+    let mut document = Scratch::empty();
     let listing =
         |name| format!("Write {name}:\n\n```\n{}```\n\n", std::fs::read_to_string(root.file(name)).unwrap());
     document.write("guide.md", ["r0.res", "cluster.conf", "corosync.conf", "crm.conf"].map(listing).concat());

@@ -22,7 +22,8 @@ fn status(written_bytes: u64) -> Status {
     let mut volume = Subject::new(Kind::Volume, "日本\x1b[2J", "started");
     volume.measure(&metric::BRICK_LOCKS, 3_u8);
     volume.measure(&metric::BRICK_PENDING_HEALS, 17_u8);
-    let (subjects, time) = (vec![mirror, volume], Timestamp::UNIX_EPOCH);
+    let subjects = vec![mirror, volume];
+    let time = Timestamp::UNIX_EPOCH;
     Status {
         schema_version: 1,
         host: "a".into(),
@@ -36,7 +37,8 @@ fn status(written_bytes: u64) -> Status {
 /// Builds test data for the `status --watch` screen from two status reports that are two seconds apart, and
 /// from events that arrive out of order.
 fn model(written_bytes: [u64; 2]) -> Model {
-    let (mut model, start) = (Model::default(), Instant::now());
+    let mut model = Model::default();
+    let start = Instant::now();
     model.update(status(written_bytes[0]), start);
     model.update(status(written_bytes[1]), start + Duration::from_secs(2));
     for second in [2, 3, 1] {

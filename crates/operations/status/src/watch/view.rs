@@ -53,7 +53,8 @@ type Lines = Vec<Line<'static>>;
 
 pub fn draw(frame: &mut Frame<'_>, model: &mut Model) {
     let area = frame.area();
-    let (width, height) = (usize::from(area.width), usize::from(area.height));
+    let width = usize::from(area.width);
+    let height = usize::from(area.height);
     let Some(status) = model.status() else {
         return frame.render_widget(Line::from("Asking the daemons... (q quits)"), area);
     };
@@ -86,7 +87,8 @@ pub fn draw(frame: &mut Frame<'_>, model: &mut Model) {
     frame.render_widget(Paragraph::new(screen), area);
     let keys = Line::from(format!("q quit  Tab {other}  ↑ ↓ PgUp PgDn scroll")).reversed();
     frame.render_widget(keys, Rect { y: area.height - 1, height: 1, ..area });
-    (model.scroll, model.page_lines) = (scroll, page);
+    model.scroll = scroll;
+    model.page_lines = page;
 }
 
 fn label(severity: Severity) -> Span<'static> {

@@ -61,7 +61,9 @@ impl PasswordFile {
         let mut staged = AtomicFile::create(&path, "new", 0o600)?;
         writeln!(staged.file(), "{hash}")?;
         // The unit's user is dynamic, so it can read the file only through the group.
-        if let Some(gid) = Role::View.gid().filter(|_| rustix::process::geteuid().is_root()) {
+        if let Some(gid) = Role::View.gid()
+            && rustix::process::geteuid().is_root()
+        {
             std::os::unix::fs::fchown(staged.file(), None, Some(gid))?;
             staged.file().set_permissions(Permissions::from_mode(0o640))?;
         }

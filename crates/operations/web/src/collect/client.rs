@@ -102,7 +102,8 @@ fn read_body(stream: &mut impl Read, mut call: Call<RecvResponse>) -> io::Result
     if call.body_mode() == BodyMode::CloseDelimited {
         return Err(not_a_console());
     }
-    let (mut body, mut buffer) = (Vec::new(), [0; BUFFER_BYTES]);
+    let mut body = Vec::new();
+    let mut buffer = [0; BUFFER_BYTES];
     while !call.can_proceed() {
         let (used, decoded) = call.read(&input.unparsed, &mut buffer).map_err(io::Error::other)?;
         input.unparsed.drain(..used);

@@ -73,7 +73,8 @@ impl Peer {
         names.extend(target.port().is_none().then(|| target.host().to_owned()));
         let source = Source { names, contact: Contact::Pending, report: None, notices: Vec::new() };
         let peer = Arc::new(Self { target, source: Mutex::new(source) });
-        let (weak, collector) = (Arc::downgrade(&peer), Arc::clone(collector));
+        let weak = Arc::downgrade(&peer);
+        let collector = Arc::clone(collector);
         std::thread::spawn(move || {
             let mut connection: Option<Client> = None;
             while let Some(peer) = weak.upgrade() {
@@ -163,7 +164,8 @@ impl Peer {
             _ => None,
         };
         if let Some((severity, message)) = change {
-            let (unix_ms, name) = (jiff::Timestamp::now().as_millisecond(), self.target.name().to_owned());
+            let unix_ms = jiff::Timestamp::now().as_millisecond();
+            let name = self.target.name().to_owned();
             source.notices.insert(0, Notice { unix_ms, severity, kind: "server".to_owned(), name, message });
             source.notices.truncate(NOTICES_MAX);
         }

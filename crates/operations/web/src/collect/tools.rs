@@ -47,7 +47,8 @@ impl Tools {
     }
 
     fn repeat(self: &Arc<Self>, local: &Arc<Local>, interval: Duration, work: fn(&Self, &Report)) {
-        let (tools, local) = (Arc::clone(self), Arc::clone(local));
+        let tools = Arc::clone(self);
+        let local = Arc::clone(local);
         std::thread::spawn(move || {
             loop {
                 local.readers().pause(Instant::now(), Duration::ZERO);

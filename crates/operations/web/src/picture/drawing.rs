@@ -83,7 +83,8 @@ impl Picture {
     }
 
     fn row<'a>(&self, object: &'a Object) -> Row<'a> {
-        let (best, kind) = (object.best(), object.kind());
+        let best = object.best();
+        let kind = object.kind();
         let strands = match kind {
             Kind::Mirror => vec![self.mirror(object)],
             Kind::Volume => self.subvolumes(object),

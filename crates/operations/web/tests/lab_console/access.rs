@@ -47,7 +47,8 @@ fn a_session_needs_the_password_and_ends_with_it() {
     let console = site.console("--password-file hash --certificate tls/localhost/console.pem");
     let [api, session] = ["api/overview", "session"].map(|path| format!("{}{path}", console.url));
     let sign_in = || format!("Authorization: Bearer {}", site.curl(&session, &["-d", PASSWORD]).1);
-    let (first, second) = (sign_in(), sign_in());
+    let first = sign_in();
+    let second = sign_in();
     let status = |header: &str| site.curl(&api, &["-H", header]).0;
     assert_eq!([&first, &second, "Authorization: Bearer 0", "A: b"].map(status), [200, 200, 401, 401]);
     assert_eq!(site.curl(&api.replace("https", "http"), &["-H", &first]).0, 0);
@@ -62,7 +63,8 @@ fn a_session_needs_the_password_and_ends_with_it() {
 
 #[test]
 fn consoles_trust_only_their_cluster_s_console_certificates() {
-    let (own, foreign) = (Site::certified(&[]), Site::certified(&[]));
+    let own = Site::certified(&[]);
+    let foreign = Site::certified(&[]);
     let [friend, stranger] = [&own, &foreign].map(|site| site.console("--share 127.0.0.1:0"));
     let url = format!("https://{}/v1/snapshot", friend.shared);
     assert_eq!(own.curl(&url, &["--cert", "tls/localhost/console.pem"]).0, 200);

@@ -17,7 +17,9 @@ const GROWTH_MIB_MAX: u64 = 32;
 fn crowd(site: &Site, server: &Server, url: &str, start: &[u8]) {
     let ask = || site.curl(url, &["--cert", "tls/localhost/console.pem"]).0;
     eventually(|| ask() == 200);
-    let (before, mut slowest, mut streams) = (server.peak_mib(), Duration::ZERO, Vec::new());
+    let before = server.peak_mib();
+    let mut slowest = Duration::ZERO;
+    let mut streams = Vec::new();
     while streams.len() < CONNECTIONS {
         let is_slow = streams.len() >= CONNECTIONS / 2;
         let batch = Vec::from_iter((0..500).map(|_| {
@@ -25,9 +27,11 @@ fn crowd(site: &Site, server: &Server, url: &str, start: &[u8]) {
             stream.write_all(if is_slow { start } else { b"" }).unwrap();
             stream
         }));
-        for mut stream in batch.iter().filter(|_| is_slow) {
-            // It may have been displaced.
-            let _ = stream.write(b"a");
+        if is_slow {
+            for mut stream in batch.iter() {
+                // It may have been displaced.
+                let _ = stream.write(b"a");
+            }
         }
         streams.extend(batch);
         let begun = Instant::now();

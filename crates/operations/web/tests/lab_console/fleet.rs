@@ -45,7 +45,9 @@ pub fn node(site: &Site, name: &str, snapshot: &Value) -> Node {
     let config =
         tls::NodeTls::new(site.path("tls/localhost")).console_context().unwrap().server_config().ok();
     let (running, stop) = UnixStream::pair().unwrap();
-    let (run, begun, text) = (uuid::Uuid::new_v4(), Instant::now(), snapshot.to_string());
+    let run = uuid::Uuid::new_v4();
+    let begun = Instant::now();
+    let text = snapshot.to_string();
     std::thread::spawn(move || {
         http_server::serve_tls(
             &listener,
@@ -53,7 +55,8 @@ pub fn node(site: &Site, name: &str, snapshot: &Value) -> Node {
             Arc::new(move || config.clone()),
             Some(stop.as_fd()),
             |request| {
-                let (uptime_ms, mut body) = (begun.elapsed().as_secs() * 1000, Vec::new());
+                let uptime_ms = begun.elapsed().as_secs() * 1000;
+                let mut body = Vec::new();
                 if request
                     .query("have")
                     .is_some_and(|have| have != "any" && have != format!("{run}-{uptime_ms}"))
@@ -81,8 +84,8 @@ pub fn pool(site: &Site, servers: usize, volumes: usize) -> Vec<Node> {
             volume.set(key, value);
         }
         for server in 3 * number..3 * number + 3 {
-            let (brick, is_up) =
-                (format!("{}:/bricks/vol{number}", name(server)), !is_degraded || server > 3 * number);
+            let brick = format!("{}:/bricks/vol{number}", name(server));
+            let is_up = !is_degraded || server > 3 * number;
             volume.measure_with(&metric::BRICK_UP, &[("brick", &brick)], is_up);
             if !is_up {
                 volume.raise_for(&condition::VOLUME_BRICK_DOWN, &brick, format!("{brick} is not running"));

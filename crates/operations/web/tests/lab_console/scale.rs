@@ -137,8 +137,8 @@ fn names_are_shown_as_text() {
         json!([{ "severity": NAME, "file": NAME, "line": 1, "code": NAME, "reason": NAME, "mend": NAME }]);
     snapshot["losses"] = json!({ NAME: NAME });
     let site = Site::certified(&[]);
-    let (odd, garbled) =
-        (fleet::node(&site, "odd", &snapshot), fleet::node(&site, "garbled", &json!({ "status": 1 })));
+    let odd = fleet::node(&site, "odd", &snapshot);
+    let garbled = fleet::node(&site, "garbled", &json!({ "status": 1 }));
     let console = site.console(&format!("{}{}", odd.option, garbled.option));
     browser.open(&console.url);
     browser.shows(".problem", "its report is not understood");

@@ -212,7 +212,8 @@ impl Connection {
                 }
                 Some(PartialWrite::Refused { cookie, error, left }) => {
                     let count = waiting.len().min(*left);
-                    let (cookie, error) = (*cookie, *error);
+                    let cookie = *cookie;
+                    let error = *error;
                     *left -= count;
                     if *left == 0 {
                         self.incoming = None;
@@ -377,7 +378,8 @@ fn held_bytes(op: &Op) -> usize {
 /// Validates a command. Returns the device operation and whether a flush must follow it, or the error to
 /// reply with.
 fn operation(head: &RequestHead, export: &Export) -> Result<(Op, bool), NbdError> {
-    let (kind, flags) = (head.command.get(), head.flags.get());
+    let kind = head.command.get();
+    let flags = head.flags.get();
     let known = match kind {
         command::READ => command_flag::DF | command_flag::FUA,
         command::WRITE | command::TRIM | command::FLUSH => command_flag::FUA,

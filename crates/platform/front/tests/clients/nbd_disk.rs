@@ -64,13 +64,15 @@ fn every_byte_is_written_whatever_happens_to_the_server() {
     const WRITERS: usize = 4;
     const PIECE: usize = 1000;
     let directory = tempfile::tempdir().unwrap();
-    let (path, store) = (directory.path().join("nbd"), store());
+    let path = directory.path().join("nbd");
+    let store = store();
     let listener = listen(&path).unwrap();
     let mut server = Server::start(&listener, &store);
     let disk = NbdDisk::open(&path).unwrap();
     let is_over = AtomicBool::new(false);
     let _last_server = std::thread::scope(|scope| {
-        let (disk, is_over) = (&disk, &is_over);
+        let disk = &disk;
+        let is_over = &is_over;
         let writers: Vec<_> = (0..WRITERS)
             .map(|writer| {
                 scope.spawn(move || {
@@ -118,7 +120,8 @@ fn a_server_that_is_gone_for_good_is_an_error() {
 /// Runs a test NBD server on the file `store` until `is_over` is set. While `is_slow` is set, it accepts
 /// requests but does not execute them.
 fn serve_slowly(mut server: NbdServer, mut store: File, is_slow: &AtomicBool, is_over: &AtomicBool) {
-    let (mut requests, mut late) = (Vec::new(), Vec::new());
+    let mut requests = Vec::new();
+    let mut late = Vec::new();
     let turn = Timespec { tv_sec: 0, tv_nsec: 10_000_000 };
     while !is_over.load(Ordering::Relaxed) {
         rustix::event::poll(&mut [PollFd::new(&server.as_fd(), PollFlags::IN)], Some(&turn)).unwrap();
@@ -142,9 +145,13 @@ fn next_client_sees_the_writes_of_a_crashed_client() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("nbd");
     let server = NbdServer::new(listen(&path).unwrap(), export()).unwrap();
-    let (store, is_slow, is_over) = (store(), AtomicBool::new(false), AtomicBool::new(false));
+    let store = store();
+    let is_slow = AtomicBool::new(false);
+    let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let (path, is_slow, is_over) = (&path, &is_slow, &is_over);
+        let path = &path;
+        let is_slow = &is_slow;
+        let is_over = &is_over;
         scope.spawn(move || serve_slowly(server, store, is_slow, is_over));
         let mut client = crate::nbd::connect(path, SIZE_BYTES);
         is_slow.store(true, Ordering::Relaxed);

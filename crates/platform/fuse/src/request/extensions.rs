@@ -40,7 +40,8 @@ impl<'a> Extensions<'a> {
     pub(super) fn parse(mut bytes: &'a [u8], flags: InitFlags) -> Option<Self> {
         let mut extensions = Self::default();
         while !bytes.is_empty() {
-            let (&ExtHeader { size, kind }, body) = (&ExtHeader::read_from_prefix(bytes).ok()?.0, bytes);
+            let &ExtHeader { size, kind } = &ExtHeader::read_from_prefix(bytes).ok()?.0;
+            let body = bytes;
             let body = body.get(size_of::<ExtHeader>()..size as usize)?;
             match kind {
                 ..=LABELS_MAX if flags.contains(InitFlags::SECURITY_CTX) => {

@@ -132,7 +132,8 @@ impl Drop for Chunk {
 impl Lists {
     /// Maps the next chunk of `file`, and adds its slots to `holes`.
     fn map_chunk(&mut self, file: &File) -> io::Result<()> {
-        let (start, access) = ((self.chunks.len() * CHUNK_BYTES) as u64, ProtFlags::READ | ProtFlags::WRITE);
+        let start = (self.chunks.len() * CHUNK_BYTES) as u64;
+        let access = ProtFlags::READ | ProtFlags::WRITE;
         // SAFETY: the kernel chooses the address, so nothing is overlaid.
         let base = unsafe { mmap(std::ptr::null_mut(), CHUNK_BYTES, access, MapFlags::SHARED, file, start)? };
         let base: NonNull<u8> = NonNull::new(base.cast()).expect("the kernel maps nothing at address 0");
@@ -147,7 +148,8 @@ impl Lists {
 impl Slots {
     /// Also returns the slots that `memory` has already.
     pub fn open(memory: OwnedFd) -> io::Result<(Self, Vec<Slot>)> {
-        let (file, mut lists) = (File::from(memory), Lists::default());
+        let file = File::from(memory);
+        let mut lists = Lists::default();
         let bytes = file.metadata()?.len();
         if !bytes.is_multiple_of(CHUNK_BYTES as u64) {
             let what =

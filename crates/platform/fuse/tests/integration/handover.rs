@@ -90,7 +90,8 @@ fn only_unanswered_requests_reach_each_successor() {
     let mut mounted = Mounted::new();
     for len in [1, 4097, 512 << 10, 1 << 20] {
         let data: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
-        let (path, sent) = (mounted.directory.path().join("file"), data.clone());
+        let path = mounted.directory.path().join("file");
+        let sent = data.clone();
         let client = std::thread::spawn(move || File::options().write(true).open(path)?.write_at(&sent, 0));
         let mut call = mounted.next(opcode::WRITE);
         let first = call.request().unique;
@@ -125,7 +126,8 @@ fn an_interrupt_that_the_dead_server_read_is_repeated() {
     std::mem::forget(mounted.next(opcode::INTERRUPT));
     mounted.crash(lookup);
 
-    let (lookup, interrupt) = (mounted.next(opcode::LOOKUP), mounted.next(opcode::INTERRUPT));
+    let lookup = mounted.next(opcode::LOOKUP);
+    let interrupt = mounted.next(opcode::INTERRUPT);
     let Operation::Interrupt(target) = interrupt.request().operation else { panic!("{interrupt:?}") };
     assert_eq!(target.number(), lookup.request().unique.number());
     lookup.answer(Err(Errno::INTR));

@@ -96,7 +96,8 @@ impl Memory {
                 session.reply(unique, &self.0[start..end])
             }
             Operation::Write(write, _) => {
-                let (start, size) = (write.offset as usize, write.size);
+                let start = write.offset as usize;
+                let size = write.size;
                 let payload = message.into_payload();
                 assert_eq!(payload.as_ptr() as usize % 4096, 0, "a WRITE's payload is page-aligned");
                 self.0[start..start + payload.len()].copy_from_slice(&payload);

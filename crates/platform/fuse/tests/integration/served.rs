@@ -123,7 +123,8 @@ fn an_answer_can_wait() {
         let result = unsafe { libc::fcntl(std::os::fd::AsRawFd::as_raw_fd(file), libc::F_OFD_SETLKW, &lock) };
         if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
     };
-    let (first, second) = (open(), open());
+    let first = open();
+    let second = open();
     lock(&first, libc::F_WRLCK).unwrap();
     std::thread::scope(|scope| {
         let blocked = scope.spawn(|| lock(&second, libc::F_WRLCK));

@@ -255,7 +255,8 @@ impl State {
             self.plan(id, self.now_ns + (local_ns * EVEN).div_ceil(self.clock_permille()));
         }
         let task = self.task(id);
-        (task.wait, task.place) = (wait, Some(place));
+        task.wait = wait;
+        task.place = Some(place);
         task.suspender.expect("the task has started")
     }
 

@@ -40,7 +40,8 @@ impl Peer {
     /// Creates a simulated DRBD peer whose role, disk state, data generation and protocol version the fuzz
     /// input chooses.
     pub fn new(script: &mut Script<'_>) -> Self {
-        let (choice, protocol) = (script.byte(), script.byte());
+        let choice = script.byte();
+        let protocol = script.byte();
         let relation =
             [Relation::Same, Relation::Older, Relation::Newer, Relation::Unrelated][usize::from(choice % 4)];
         let features = Features {

@@ -95,7 +95,8 @@ impl Node {
         let node = match trial.side {
             Side::Original => {
                 let number = NEXT_KERNEL.fetch_add(1, Ordering::Relaxed);
-                let (name, address) = (format!("k{number}"), format!("172.16.{number}.1"));
+                let name = format!("k{number}");
+                let address = format!("172.16.{number}.1");
                 Self::Kernel(Machine::boot(
                     Emulator::UserModeLinux,
                     trial.segment,

@@ -104,7 +104,8 @@ impl<'a> Host<'a> {
         let container = Container::start(SETUP, &[self.name(), &directory, &self.hosts_file, &program])?;
         self.trial.segment.plug_namespace(&self.address.port(), container.init())?;
         self.container = Some(container);
-        let (mac, ip) = (self.address.mac(), self.address.ip());
+        let mac = self.address.mac();
+        let ip = self.address.ip();
         self.run(&format!("ip link set eth0 address {mac} up; ip address add {ip}/24 dev eth0")).map(drop)
     }
 

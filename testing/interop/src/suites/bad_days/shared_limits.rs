@@ -67,7 +67,8 @@ fn compare_replicas(pool: &Pool<'_>, bricks: [usize; 2], file: &str) -> anyhow::
         .run(&format!("top=/mnt/survey; {}; cat $top/{file}", pool.mount_script("v", 0)))?;
     pool.await_heal(bricks.len())?;
     let letter = |brick| pool.server_of(brick).run(&format!("head -c 1 {}/{file}", Pool::path(brick)));
-    let (first, second) = (letter(bricks[0])?, letter(bricks[1])?);
+    let first = letter(bricks[0])?;
+    let second = letter(bricks[1])?;
     Ok(if first == second {
         Finding::Intact(format!("both replicas have block {first}"))
     } else {
@@ -167,7 +168,8 @@ pub fn half_a_rename(trial: &Trial<'_>) -> anyhow::Result<Finding> {
             pool.server_of(brick).run(&format!("sync --file-system /srv; ls {}", Pool::path(brick)))?;
         names.lines().next().map(str::to_owned).context("no file hashes to one of the bricks")
     };
-    let (source, target) = (file_on(0)?, file_on(1)?);
+    let source = file_on(0)?;
+    let target = file_on(1)?;
     worker.run(&format!("mv $top/{source} $top/{target}"))?;
     pool.server_of(0).wait_for(&format!("test -s {}/{target}", Pool::path(0)))?;
     pool.cut_power(&[1])?;
@@ -185,7 +187,8 @@ pub fn half_a_rename(trial: &Trial<'_>) -> anyhow::Result<Finding> {
 pub fn renumbered_set(trial: &Trial<'_>) -> anyhow::Result<Finding> {
     // The bricks that stay are on s2 and s0. The worker gets its volfile from s1, which has neither.
     let pool = Pool::start(trial, Shape { options: LONG_TRANSACTIONS, ..TWO_BY_TWO }, 3)?;
-    let (worker, rival) = (pool.client(Client::Worker), pool.client(Client::Rival));
+    let worker = pool.client(Client::Worker);
+    let rival = pool.client(Client::Rival);
     // A healer that started during the worker's transaction would leave a mark, and so cause another heal.
     pool.volume("set v cluster.self-heal-daemon off")?;
     let remove = format!("remove-brick v {}", pool.bricks(0..2));

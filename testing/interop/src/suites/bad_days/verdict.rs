@@ -178,7 +178,8 @@ mod tests {
 
     /// Builds an outcome from words such as `tar:kept`, `tar:lost` and `tar:failed`.
     fn outcome(calls: &str) -> Outcome {
-        let (mut ledger, mut survey) = (String::new(), String::new());
+        let mut ledger = String::new();
+        let mut survey = String::new();
         for (item, call) in calls.split_whitespace().enumerate() {
             match call.split_once(':').unwrap() {
                 (kind, "failed") => ledger += &format!("failed\t{kind}\t{item}\tEIO\n"),
@@ -263,7 +264,8 @@ mod tests {
 
     #[test]
     fn a_shared_limit_must_show_on_the_original() {
-        let (damage, intact) = (Finding::Damage(String::new()), Finding::Intact(String::new()));
+        let damage = Finding::Damage(String::new());
+        let intact = Finding::Intact(String::new());
         assert!(judge_limit(&damage, &damage).is_ok() && judge_limit(&damage, &intact).is_ok());
         assert!(judge_limit(&intact, &damage).is_err() && judge_limit(&intact, &intact).is_err());
     }

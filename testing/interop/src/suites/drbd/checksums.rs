@@ -109,7 +109,8 @@ pub fn changed_on_the_wire(table: &mut Testbed, receiver: Implementation) -> any
     ];
     for node in &mut nodes {
         let other = node.seat().other();
-        let (direct, relayed) = (format!("{}:{PORT}", other.address()), relay::address_for(other));
+        let direct = format!("{}:{PORT}", other.address());
+        let relayed = relay::address_for(other);
         node.run(&format!("sed -i 's/{direct}/{relayed}/' /etc/drbd.d/r0.res"))?;
         node.run(UP)?;
     }

@@ -49,7 +49,9 @@ impl Writes {
         self.runs += 1;
         let minor = self.minor;
         self.log = side.shared_dir().join(format!("load{minor}.log"));
-        let (shelf, seed, first) = (side.shared_dir_inside(), self.runs, self.runs << 32);
+        let shelf = side.shared_dir_inside();
+        let seed = self.runs;
+        let first = self.runs << 32;
         side.run(&format!(
             "cd {shelf}; rm -f load{minor}.*\n\
              setsid sh -c '{{ sleep 600 & echo $! >load{minor}.stop; wait; }} | ./{PROGRAM} stamps /dev/drbd{minor} {seed} {first} {BLOCKS} \
@@ -61,7 +63,8 @@ impl Writes {
 
     /// Stops the workload and records its writes. Fails if it met an I/O error.
     pub fn stop(&mut self, side: &mut dyn DrbdNode) -> anyhow::Result<()> {
-        let (shelf, minor) = (side.shared_dir_inside(), self.minor);
+        let shelf = side.shared_dir_inside();
+        let minor = self.minor;
         side.run(&format!(
             "cd {shelf}; kill $(cat load{minor}.stop)\n\
              for i in $(seq 600); do [ -s load{minor}.status ] && break; sleep 0.05; done\n\
@@ -91,7 +94,8 @@ impl Writes {
         let mut blocks = HashSet::new();
         for line in fs::read_to_string(&self.log).context("the writer's log")?.lines().skip(line) {
             if let ["w", first, count, _] = *line.split(' ').collect::<Vec<_>>() {
-                let (first, count): (u64, u64) = (first.parse()?, count.parse()?);
+                let first: u64 = first.parse()?;
+                let count: u64 = count.parse()?;
                 blocks.extend(first..first + count);
             }
         }

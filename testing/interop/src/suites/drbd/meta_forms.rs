@@ -134,7 +134,8 @@ pub fn large_sectors(
     large: Implementation,
     primary: Implementation,
 ) -> anyhow::Result<()> {
-    let (large, primary) = (seat_of(large), seat_of(primary));
+    let large = seat_of(large);
+    let primary = seat_of(primary);
     let mut nodes = [
         table.start_node(Host::First, MIXED[0], &ResourceConfig::TUTORIAL)?,
         table.start_node(Host::Second, MIXED[1], &ResourceConfig::TUTORIAL)?,

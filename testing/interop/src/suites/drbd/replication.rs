@@ -100,7 +100,8 @@ pub fn two_primaries(table: &mut Testbed) -> anyhow::Result<()> {
              --number_ios=500 --size=16m --offset={offset} --randrepeat=0 >/dev/null"
         )
     };
-    let (ours, kernels) = (half("32m"), half("8m"));
+    let ours = half("32m");
+    let kernels = half("8m");
     let [theirs, our_own] = std::thread::scope(|scope| {
         let theirs = scope.spawn(|| first.run(&kernels));
         let our_own = second.run(&ours);

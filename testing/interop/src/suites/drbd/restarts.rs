@@ -32,7 +32,8 @@ pub fn beside_the_kernel(table: &mut Testbed, policy: &'static str) -> anyhow::R
         ..ResourceConfig::TUTORIAL
     };
     let mut nodes = in_sync(table, MIXED, &config, Host::First)?;
-    let (kernel, ours) = (Host::First as usize, Host::Second as usize);
+    let kernel = Host::First as usize;
+    let ours = Host::Second as usize;
     nodes[ours].run("drbdadm primary r0")?;
     for (part, node) in nodes.iter_mut().enumerate() {
         handlers::add(node, &[("fence-peer", "echo >/run/fenced; exit 1")])?;

@@ -62,7 +62,8 @@ pub fn takes_turns(table: &mut Testbed, waits: Implementation) -> anyhow::Result
     await_second(&mut nodes[0], "PausedSyncS UpToDate/Inconsistent")?;
     await_second(&mut nodes[1], "PausedSyncT Inconsistent/UpToDate")?;
     for node in &mut nodes {
-        let (seat, expected) = (node.seat(), if node.seat() == waits { "ra----" } else { "r-p---" });
+        let seat = node.seat();
+        let expected = if node.seat() == waits { "ra----" } else { "r-p---" };
         let shown = flags(node)?;
         ensure!(shown == expected, "{}: /proc/drbd shows {shown}, not {expected}", seat.name());
     }

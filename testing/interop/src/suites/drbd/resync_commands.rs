@@ -94,7 +94,8 @@ pub fn needs_the_peer(table: &mut Testbed) -> anyhow::Result<()> {
     let mut nodes = in_sync(table, MIXED, &ResourceConfig::TUTORIAL, Host::First)?;
     let mut output = Vec::new();
     for waits in Host::ALL {
-        let (one, other) = (waits as usize, waits.other() as usize);
+        let one = waits as usize;
+        let other = waits.other() as usize;
         nodes[other].run("drbdadm secondary r0; drbdadm disconnect r0")?;
         nodes[one].await_state("WFConnection *")?;
         let as_secondary = nodes[one].run(INVALIDATE_BOTH)?;

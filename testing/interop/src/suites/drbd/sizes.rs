@@ -85,7 +85,8 @@ fn grows_as(
     by: Implementation,
     assume_clean: bool,
 ) -> anyhow::Result<()> {
-    let (primary, by) = (seat_of(primary), seat_of(by));
+    let primary = seat_of(primary);
+    let by = seat_of(by);
     let mut nodes = in_sync_as(table, [32, 32], config, primary)?;
     await_sectors(&mut nodes[primary as usize], SECTORS_32)?;
     nodes[primary as usize].run(WRITE_EVERYWHERE)?;

@@ -65,7 +65,8 @@ pub fn common_history_only(table: &mut Testbed, implementations: [Implementation
     nodes[0].run("drbdadm secondary r0")?;
     for side in &mut nodes {
         side.run("drbdadm down r0")?;
-        let (seat, disk) = (side.seat(), side.seat().disk());
+        let seat = side.seat();
+        let disk = side.seat().disk();
         // Both nodes use the original drbdmeta.
         side.run(&format!(
             "set -e; gi=$(drbdmeta --force 0 v08 {disk} internal get-gi)\n\

@@ -51,7 +51,8 @@ impl Takeover<'_> {
             node.run(UP)?;
         }
         let [one, other] = nodes;
-        let (mut one, mut other) = (one?, other?);
+        let mut one = one?;
+        let mut other = other?;
         one.await_state("Connected *")?;
         one.run("drbdadm primary --force r0")?;
         one.await_in_sync()?;

@@ -168,7 +168,8 @@ impl Testbed {
     /// Starts an unconfigured test node on the host `seat`, with the disk as the previous node left it.
     pub fn take_over(&mut self, seat: Host, implementation: Implementation) -> anyhow::Result<PairNode> {
         self.idle.retain(|node| node.seat() != seat);
-        let (disk, directory) = (self.disk(seat), self.shelf(seat));
+        let disk = self.disk(seat);
+        let directory = self.shelf(seat);
         match (implementation, self.frontend) {
             (Implementation::Kernel, _) => {
                 let mut node = Node::boot(&self.segment, seat, &directory, &disk)?;

@@ -120,8 +120,10 @@ pub fn roles(table: &mut Testbed, implementations: [Implementation; 2]) -> anyho
             writes.stop(&mut nodes[primary(volume)])?;
             nodes[primary(volume)].run(&format!("drbdadm secondary r0/{volume}"))?;
         }
-        for volume in (0..2).filter(|_| round == 0) {
-            nodes[1 - primary(volume)].run(&format!("drbdadm primary r0/{volume}"))?;
+        if round == 0 {
+            for volume in 0..2 {
+                nodes[1 - primary(volume)].run(&format!("drbdadm primary r0/{volume}"))?;
+            }
         }
     }
     nodes.into_iter().try_for_each(end)?;
@@ -133,7 +135,8 @@ pub fn roles(table: &mut Testbed, implementations: [Implementation; 2]) -> anyho
 pub fn one_primary_node(table: &mut Testbed) -> anyhow::Result<()> {
     let mut nodes = connected(table, MIXED, &SHORT_TIMEOUTS)?;
     for primary in 0..2 {
-        let (own, other) = (primary, 1 - primary);
+        let own = primary;
+        let other = 1 - primary;
         let object = format!("r0/{own}");
         nodes[primary].run(&format!("drbdadm primary --force {object}"))?;
         await_in_sync(&mut nodes, own, primary)?;

@@ -122,7 +122,8 @@ impl Session {
 
     /// The link fails during a backlog with a large file. The secondary's site takes over, and hands back later.
     fn fail_over_and_back(&mut self, _site: &Site, _rng: &mut Rng) -> Vec<Step> {
-        let (near, far) = (&self.near, &self.far);
+        let near = &self.near;
+        let far = &self.far;
         let forward = session(near, far);
         let back = session(far, near);
         vec![

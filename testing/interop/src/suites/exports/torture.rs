@@ -47,7 +47,8 @@ pub fn compare(storage: Storage) -> anyhow::Result<String> {
         (run("ours", storage, "This system"), theirs.join())
     });
     let theirs = theirs.map_err(|_| anyhow!("the run on GlusterFS panicked"))?;
-    let (ours, theirs) = (ours?, theirs.as_ref().map_err(|error| anyhow!("on GlusterFS: {error:#}"))?);
+    let ours = ours?;
+    let theirs = theirs.as_ref().map_err(|error| anyhow!("on GlusterFS: {error:#}"))?;
     let counts = format!(
         "{} tests pass and {} do not; on GlusterFS {} and {}",
         ours.passed.len(),

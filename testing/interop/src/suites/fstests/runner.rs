@@ -40,7 +40,8 @@ impl<'a> Runner<'a> {
 
     /// Runs the tests one at a time, the cheap ones first.
     pub fn run(&mut self, mut tests: Vec<&Test>) -> anyhow::Result<()> {
-        let (target, implementation) = (self.target, self.implementation);
+        let target = self.target;
+        let implementation = self.implementation;
         let kernel = |test: &Test| target.kernel(implementation, test);
         tests.sort_by_key(|test| (kernel(test), test.is_stress));
         for mut batch in tests.chunk_by(|a, b| kernel(a) == kernel(b)) {

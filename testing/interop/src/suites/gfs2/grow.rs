@@ -71,7 +71,8 @@ pub fn grown_alike(stage: &mut Stage) -> anyhow::Result<()> {
         anyhow::bail!("expected one image per implementation")
     };
     ensure!(theirs == ours, "the original says\n{theirs}\nand ours\n{ours}");
-    let (theirs, ours) = (fs::read(their_image)?, fs::read(our_image)?);
+    let theirs = fs::read(their_image)?;
+    let ours = fs::read(our_image)?;
     let differs =
         theirs.chunks(4096).zip(ours.chunks(4096)).zip(0_u64..).filter(|((one, other), _)| one != other);
     let known = may_differ(their_image)?;

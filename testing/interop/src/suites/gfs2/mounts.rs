@@ -197,7 +197,8 @@ losetup --detach $device; released"#;
     stage.make(64, "-J 8")?;
     run(stage, left_by, "attach; echo kept >$top/kept; sync $top/kept")?;
     stage.cut_power(left_by)?;
-    let (disk, left) = (stage.disk(), stage.shelf().join("left.img"));
+    let disk = stage.disk();
+    let left = stage.shelf().join("left.img");
     fs::rename(&disk, &left)?;
     for maker in Implementation::ALL {
         fs::copy(&left, &disk)?;

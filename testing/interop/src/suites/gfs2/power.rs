@@ -67,7 +67,8 @@ pub fn await_step(stable: &Path, number: u64) -> anyhow::Result<()> {
 /// power cut. Checks both results with fsck.gfs2, and returns the manifest (tree listing), which must be the
 /// same for both.
 pub fn replayed(stage: &mut Stage, user: Implementation) -> anyhow::Result<Manifest> {
-    let (disk, cut) = (stage.disk(), stage.shelf().join("cut.img"));
+    let disk = stage.disk();
+    let cut = stage.shelf().join("cut.img");
     fs::rename(&disk, &cut)?;
     let mut found = Vec::new();
     for maker in Implementation::ALL {

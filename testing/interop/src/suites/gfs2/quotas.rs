@@ -20,7 +20,8 @@ pub fn limit_holds(stage: &mut Stage, setter: Implementation) -> anyhow::Result<
         Implementation::Ours => "$lockstep gfs2 quota limit $top --user 4711 4M",
     };
     stage.mounted(setter, "quota=on", &format!("mkdir $top/spent; chown 4711:4711 $top/spent\n{limit}"))?;
-    let (disk, limited) = (stage.disk(), stage.shelf().join("limited.img"));
+    let disk = stage.disk();
+    let limited = stage.shelf().join("limited.img");
     std::fs::rename(&disk, &limited)?;
     for maker in Implementation::ALL {
         std::fs::copy(&limited, &disk)?;

@@ -24,7 +24,8 @@ const FREEZE_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// `actor` grows the file system under load, and `other` must be able to use the new space.
 pub fn grow(cluster: &mut Cluster, actor: usize, other: usize) -> anyhow::Result<()> {
     const LARGE: &str = "fallocate -l 150M $top/large";
-    let (actor, other) = (cluster.node(actor), cluster.node(other));
+    let actor = cluster.node(actor);
+    let other = cluster.node(other);
     cluster.format(96, 2)?;
     cluster.mount_all(PROMPT_STATFS)?;
     let small = Usage::on(&other)?;
@@ -84,7 +85,8 @@ pub fn freeze_in_turn(cluster: &mut Cluster) -> anyhow::Result<()> {
 /// While `actor` has the file system frozen, writers on `other` must wait, the disk must not change, and a
 /// copy of it must need no recovery. The second round shows that the thaw has restored every node's state.
 pub fn freeze(cluster: &mut Cluster, actor: usize, other: usize) -> anyhow::Result<()> {
-    let (actor, other) = (cluster.node(actor), cluster.node(other));
+    let actor = cluster.node(actor);
+    let other = cluster.node(other);
     let [freeze, thaw] = freeze_commands(&actor);
     let copy = cluster.disk().with_file_name("frozen.img");
     cluster.format_and_mount()?;

@@ -71,7 +71,8 @@ pub fn direct_io(cluster: &mut Cluster) -> anyhow::Result<()> {
         one.expect(READ_DIRECT, &sum(&one, "direct longer")?)?;
     }
     cluster.on_all(|node| {
-        let (id, seek) = (node.id(), (node.id() - 1) * 16);
+        let id = node.id();
+        let seek = (node.id() - 1) * 16;
         node.run(&format!(
             "{PATTERN}; for round in 1 2 3 4 5 6; do pattern {id}-$round | put oflag=direct seek={seek}; done"
         ))

@@ -20,7 +20,8 @@ fn fill_journal(node: &Node) -> anyhow::Result<()> {
 /// `ours` withdraws because of a damaged inode. `kernel` must replay its journal, and no node may be fenced.
 pub fn withdraw(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
     const BLOCK_BYTES: u64 = 4096;
-    let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
+    let kernel = cluster.node(kernel);
+    let ours = cluster.node(ours);
     cluster.format_default()?;
     mount(&ours, OPTIONS)?;
     let ino: u64 =
@@ -42,7 +43,8 @@ pub fn withdraw(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Re
 
 /// The supervisor and the worker of the mount on `ours` are killed. That node must be fenced.
 pub fn killed(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
-    let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
+    let kernel = cluster.node(kernel);
+    let ours = cluster.node(ours);
     ensure!(!ours.is_kernel(), "only a Lockstep node has a mount that can be killed");
     cluster.format_and_mount()?;
     fill_journal(&ours)?;

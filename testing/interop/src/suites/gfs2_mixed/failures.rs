@@ -189,7 +189,8 @@ pub fn blackout(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// A kernel node withdraws, and asks `other` to replay its journal. It mounts again after a reboot.
 pub fn withdraw(cluster: &mut Cluster, kernel: usize, other: usize) -> anyhow::Result<()> {
-    let (kernel, other) = (cluster.node(kernel), cluster.node(other));
+    let kernel = cluster.node(kernel);
+    let other = cluster.node(other);
     ensure!(kernel.is_kernel(), "only a kernel node can be told to withdraw");
     cluster.format_and_mount()?;
     other.run("echo before >$top/other")?;

@@ -67,7 +67,8 @@ pub fn fcntl_ranges(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// A node that mounts later must learn the existing fcntl(2) locks, and keep its own when the first leaves.
 pub fn handed_over(cluster: &mut Cluster, first: usize, joining: usize) -> anyhow::Result<()> {
-    let (first, joining) = (cluster.node(first), cluster.node(joining));
+    let first = cluster.node(first);
+    let joining = cluster.node(joining);
     cluster.format_default()?;
     mount(&first, OPTIONS)?;
     let written = hold(&first, "--length 10")?;

@@ -12,7 +12,8 @@ const MOUNT: &str = "mount -t gfs2 $disk $top";
 /// The kernel node's lockspace has no resource directory. Our mount and `mkfs.gfs2` must name that, write nothing,
 /// and leave it working.
 pub fn nodir_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
-    let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
+    let kernel = cluster.node(kernel);
+    let ours = cluster.node(ours);
     cluster.format_default()?;
     kernel.run("echo 'lockspace data nodir=1' >>/etc/dlm/dlm.conf")?;
     mount(&kernel, OPTIONS)?;
@@ -32,7 +33,8 @@ pub fn nodir_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyho
 pub fn weights_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
     let unequal = format!("master data node={kernel} weight=3\nmaster data node={ours} weight=1");
     let settings = [format!("master data node={kernel}"), unequal];
-    let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
+    let kernel = cluster.node(kernel);
+    let ours = cluster.node(ours);
     cluster.format_default()?;
     for masters in settings {
         kernel.run(&format!("echo 'lockspace data\n{masters}' >>/etc/dlm/dlm.conf"))?;
@@ -56,7 +58,8 @@ fn restart_dlm(kernel: &Node, protocol: &str) -> anyhow::Result<()> {
 pub fn sctp_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
     let reason =
         format!("node {kernel}: its DLM has not answered on TCP port 21064 for 23 s. It probably uses SCTP");
-    let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
+    let kernel = cluster.node(kernel);
+    let ours = cluster.node(ours);
     cluster.format_default()?;
     restart_dlm(&kernel, "sctp")?;
     mount(&kernel, OPTIONS)?;
@@ -78,7 +81,8 @@ pub fn old_version_refused(cluster: &mut Cluster, kernel: usize, ours: usize) ->
     let reason = format!(
         "node {kernel}: unsupported DLM protocol version 0x30001 (this release supports 0x30002); it needs Linux 5.14 or later"
     );
-    let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
+    let kernel = cluster.node(kernel);
+    let ours = cluster.node(ours);
     cluster.format_default()?;
     restart_dlm(&kernel, "sctp")?;
     mount(&kernel, OPTIONS)?;
@@ -103,7 +107,8 @@ pub fn old_version_refused(cluster: &mut Cluster, kernel: usize, ours: usize) ->
 /// Corosync, and take none of its locks until it is fenced.
 pub fn stateful_merge(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.format_and_mount()?;
-    let (victim, survivors) = (cluster.node(3), [cluster.node(1), cluster.node(2)]);
+    let victim = cluster.node(3);
+    let survivors = [cluster.node(1), cluster.node(2)];
     victim.run("echo kept >$top/file; sync $top/file $top")?;
     cluster.switch().set_broken(true);
     cluster.isolate(3)?;
@@ -134,7 +139,9 @@ pub fn stateful_merge(cluster: &mut Cluster) -> anyhow::Result<()> {
 /// administrator confirms on node 1, which is ours, that it is off.
 pub fn fence_ack(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.format_and_mount()?;
-    let (ours, kernel, victim) = (cluster.node(1), cluster.node(2), cluster.node(3));
+    let ours = cluster.node(1);
+    let kernel = cluster.node(2);
+    let victim = cluster.node(3);
     victim.run("echo kept >$top/file; sync $top/file $top")?;
     cluster.switch().set_broken(true);
     cluster.cut_power(3)?;

@@ -42,7 +42,8 @@ fn read(file: &Path) -> String {
 
 /// Fails if the node whose logs are in `shelf` has logged a fault of its kernel, or a panic of Lockstep.
 pub fn check(shelf: &Path) -> anyhow::Result<()> {
-    let (console, daemons) = (console(shelf), of_lockstep(shelf));
+    let console = console(shelf);
+    let daemons = of_lockstep(shelf);
     let of_kernel = console.lines().find(|line| KERNEL_FAULTS.iter().any(|fault| line.contains(fault)));
     match of_kernel.or_else(|| daemons.lines().find(|line| line.contains("panic"))) {
         Some(line) => bail!("{}: {}", shelf.display(), line.trim()),

@@ -45,7 +45,8 @@ pub fn at_once(cluster: &mut Cluster) -> anyhow::Result<()> {
 /// A kernel node uses a feature of `dlm_controld` that Lockstep lacks. Our mount must name it, write nothing,
 /// and leave the kernel node working. Without the feature, it must then succeed.
 pub fn refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
-    let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
+    let kernel = cluster.node(kernel);
+    let ours = cluster.node(ours);
     ensure!(kernel.is_kernel() && !ours.is_kernel(), "this scenario needs both implementations");
     let restart_with = |options: &str| {
         stop_dlm(&kernel)?;
@@ -68,7 +69,8 @@ pub fn refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Res
 /// Only `kernel` has the file system mounted. Our `mkfs.gfs2` must refuse it, even before that node has written
 /// anything, and must work after the unmount.
 pub fn mkfs_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow::Result<()> {
-    let (kernel, ours) = (cluster.node(kernel), cluster.node(ours));
+    let kernel = cluster.node(kernel);
+    let ours = cluster.node(ours);
     cluster.format_default()?;
     for options in ["ro", OPTIONS] {
         mount(&kernel, options)?;
@@ -88,7 +90,8 @@ pub fn mkfs_refused(cluster: &mut Cluster, kernel: usize, ours: usize) -> anyhow
 
 /// A spectator must see what `writer` does, also after that node has unmounted.
 pub fn spectator(cluster: &mut Cluster, writer: usize, spectator: usize) -> anyhow::Result<()> {
-    let (writer, spectator) = (cluster.node(writer), cluster.node(spectator));
+    let writer = cluster.node(writer);
+    let spectator = cluster.node(spectator);
     cluster.format_default()?;
     mount(&writer, OPTIONS)?;
     mount(&spectator, "spectator")?;

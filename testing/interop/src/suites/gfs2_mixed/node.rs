@@ -127,7 +127,8 @@ impl Node {
         directory: PathBuf,
     ) -> anyhow::Result<Self> {
         fs::create_dir_all(directory.join("log"))?;
-        let (name, address) = (configuration::name(id), configuration::address(id));
+        let name = configuration::name(id);
+        let address = configuration::address(id);
         let (hardware, setup) = match implementation {
             Implementation::Kernel => {
                 let machine = Machine::boot(

@@ -56,7 +56,8 @@ pub fn there_and_back(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// Takes node 2 through the guide's four steps, while node 1 keeps working.
 fn migrate(cluster: &Cluster, workload: &mut Workload, implementation: Implementation) -> anyhow::Result<()> {
-    let (other, node) = (cluster.node(1), cluster.node(2));
+    let other = cluster.node(1);
+    let node = cluster.node(2);
     workload.leave(node.id())?;
     // `--wait` runs `crm_resource --wait`. As a separate step, that has a time limit of its own.
     node.run(&format!("{PATH}; pcs node standby"))?;

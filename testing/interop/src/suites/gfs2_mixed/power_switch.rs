@@ -85,7 +85,9 @@ impl PowerSwitch {
             return Ok(());
         }
         let is_done = !state.is_broken;
-        if let Some(victim) = node(victim).filter(|_| is_done) {
+        if let Some(victim) = node(victim)
+            && is_done
+        {
             victim.cut_power()?;
         }
         state.requests.push(Fencing { actor, victim, is_done });

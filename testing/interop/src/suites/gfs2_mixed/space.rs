@@ -62,7 +62,8 @@ pub fn statfs(cluster: &mut Cluster) -> anyhow::Result<()> {
 /// space. When it is closed, its space must come back.
 pub fn deleted_while_open(cluster: &mut Cluster, holder: usize, deleter: usize) -> anyhow::Result<()> {
     let empty = prepare(cluster, 64, "")?;
-    let (holder, deleter) = (cluster.node(holder), cluster.node(deleter));
+    let holder = cluster.node(holder);
+    let deleter = cluster.node(deleter);
     let sum = deleter.run("seq 1000000 | tee $top/file | cksum")?;
     let job = Job::start(
         &holder,
@@ -142,7 +143,8 @@ for turn in range(12):
 pub fn quota(cluster: &mut Cluster, setter: usize, other: usize) -> anyhow::Result<()> {
     const EXCEEDED: &str = "Disk quota exceeded";
     prepare(cluster, 128, ",quota=on")?;
-    let (setter, other) = (cluster.node(setter), cluster.node(other));
+    let setter = cluster.node(setter);
+    let other = cluster.node(other);
     let limit = |node: &Node, mib: u64| match node.is_kernel() {
         true => node.run(&format!("setquota -u 4711 0 {mib}M 0 0 $top")),
         false => node.run(&format!("lockstep gfs2 quota limit $top --user 4711 {mib}M")),

@@ -20,7 +20,9 @@ impl Transcript {
     /// Records `text` with the time of day in UTC.
     pub fn note(&self, text: &str) {
         let ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let (hour, minute, second) = (ms / 3_600_000 % 24, ms / 60_000 % 60, ms / 1000 % 60);
+        let hour = ms / 3_600_000 % 24;
+        let minute = ms / 60_000 % 60;
+        let second = ms / 1000 % 60;
         let line = format!("{hour:02}:{minute:02}:{second:02}.{:03} {}\n", ms % 1000, text.trim_end());
         // A full disk must not hide the scenario's own result.
         let _ = (&self.file).write_all(line.as_bytes());

@@ -201,7 +201,8 @@ impl Workload {
     /// Stops all workers, and checks that only lost ones saw errors and that the history is linearizable.
     pub fn check(&mut self) -> anyhow::Result<Summary> {
         self.stop(|_| true)?;
-        let (mut events, mut lost) = (Vec::new(), Vec::new());
+        let mut events = Vec::new();
+        let mut lost = Vec::new();
         for (number, worker) in (0..).zip(&self.workers) {
             events.extend(worker.events()?);
             lost.extend((worker.state == State::Lost).then_some(number));

@@ -21,7 +21,8 @@ pub fn compare(original: &Fsck) -> anyhow::Result<()> {
     let directory = tempfile::tempdir_in("/dev/shm")?;
     let (path, ours) = (directory.path().join("image"), Fsck::of_lockstep(&lockstep::path()));
     let image = Recipe { is_dirty: true, ..Recipe::PLAIN }.make()?;
-    let (clean, dirty) = (image.unmounted, image.disk);
+    let clean = image.unmounted;
+    let dirty = image.disk;
     let with = |offset: u64, number: u32| {
         let disk = clean.copy();
         disk.write_at(&number.to_be_bytes(), offset).map(|()| disk)
@@ -43,7 +44,8 @@ pub fn compare(original: &Fsck) -> anyhow::Result<()> {
     for (name, disk, all_options) in cases {
         for options in all_options {
             let status = |fsck: &Fsck| fsck.repair(options, disk, &path);
-            let (ours, theirs) = (status(&ours)?, status(original)?);
+            let ours = status(&ours)?;
+            let theirs = status(original)?;
             differences.extend(
                 (ours != theirs || ours.is_none())
                     .then(|| format!("{name}, {options}: {ours:?}, not {theirs:?}")),

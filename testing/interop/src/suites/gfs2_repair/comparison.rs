@@ -75,13 +75,15 @@ pub fn run(
         Source::Lockstep(recipe) => recipe.make()?,
         Source::Kernel(options) => fill_with_kernel(&guest, options)?,
     };
-    let (targets, files) = (Targets::of(&image.unmounted)?, Inventory::of(&image.unmounted));
+    let targets = Targets::of(&image.unmounted)?;
+    let files = Inventory::of(&image.unmounted);
     let mut comparison =
         Comparison { original, guest: &guest, image, targets, files, tally: Tally::default() };
     comparison.image.unmounted.save(&directory.path().join("image"))?;
     let undamaged = Fsck::of_lockstep(&lockstep::path()).run("-n", &directory.path().join("image"))?;
     ensure!(undamaged.status == Some(0), "without damage: {undamaged:?}");
-    let (seeds, mut failures) = (Vec::from_iter(seeds), Vec::new());
+    let seeds = Vec::from_iter(seeds);
+    let mut failures = Vec::new();
     for batch in seeds.chunks(BATCH) {
         let mut mountable = Vec::new();
         for seed in batch {
@@ -153,7 +155,8 @@ impl Comparison<'_> {
         let is_clean = self.original.repair("-y", disk, &theirs)? == Some(0)
             || self.original.run("-n", &theirs).is_ok_and(|finished| finished.status == Some(0));
         self.tally.left_damaged += usize::from(!is_clean);
-        let (kept, reference) = (self.survivors(&ours)?, self.survivors(&theirs)?);
+        let kept = self.survivors(&ours)?;
+        let reference = self.survivors(&theirs)?;
         let all = self.files.survivors_in(&self.files).intact;
         self.tally.lost =
             [self.tally.lost[0] + all - kept.intact, self.tally.lost[1] + all - reference.intact];

@@ -84,7 +84,8 @@ impl Stage {
     /// Boots the lab servers (containers that stand in for machines) that the test plan `course` needs, and
     /// starts their cluster and lock manager.
     pub fn up(course: &TestPlan) -> Self {
-        let (nodes, fence_agent) = (course.nodes, course.fault.fence_agent);
+        let nodes = course.nodes;
+        let fence_agent = course.fault.fence_agent;
         // Not in /tmp: the kernel node that reads the disk has its own /tmp.
         let disk = tempfile::NamedTempFile::new_in("/var/tmp").expect("there is room for a disk");
         disk.as_file().set_len(DISK_BYTES).expect("there is room for a disk");
@@ -156,7 +157,8 @@ impl Stage {
 
     /// Creates a `lock_dlm` file system with one journal of `journal_mib` MiB per server.
     pub fn format(&self, journal_mib: u32) -> anyhow::Result<()> {
-        let (nodes, size) = (self.nodes().to_string(), journal_mib.to_string());
+        let nodes = self.nodes().to_string();
+        let size = journal_mib.to_string();
         let mut make = Command::new("mkfs.gfs2");
         // Use small resource groups, so that there are several.
         make.args(["-O", "-r", "32", "-J", &size, "-j", &nodes, "-p", "lock_dlm", "-t", "lab:g"]);

@@ -21,7 +21,8 @@ pub(super) fn written_while_moved() -> anyhow::Result<()> {
     pool.run(0, &format!("gluster --mode=script volume create v replica 2 {} {} force", pair(0), pair(1)))?;
     pool.run(0, "gluster volume start v")?;
     pool.mount("v", Implementation::Lockstep)?;
-    let (control, script) = (tempfile::NamedTempFile::new()?, tempfile::NamedTempFile::new()?);
+    let control = tempfile::NamedTempFile::new()?;
+    let script = tempfile::NamedTempFile::new()?;
     std::fs::write(script.path(), WRITER)?;
     let write = format!("python3 {} {}", script.path().display(), control.path().display());
     let expected = std::thread::scope(|scope| {

@@ -201,8 +201,8 @@ pub(super) fn same(found: &str, expected: &str, what: &str) -> anyhow::Result<()
 fn every_kind_of_file(bricks: Implementation) -> anyhow::Result<()> {
     let site = Site::new("replica 2", bricks)?;
     site.run_on_upstream_mount(include_str!("rebalance/tree.sh"))?;
-    let (before, names) =
-        (site.run_on_upstream_mount(DESCRIBE)?, site.run_on_upstream_mount("find tree | xargs")?);
+    let before = site.run_on_upstream_mount(DESCRIBE)?;
+    let names = site.run_on_upstream_mount("find tree | xargs")?;
     site.add(2, bricks)?;
     site.spread_and_drain()?;
     site.commit()?;

@@ -94,7 +94,8 @@ fn old_op_version() -> anyhow::Result<()> {
     let marks = pool.run(0, "getfattr --absolute-names -d -m trusted.afr -e hex /srv/b/f")?;
     ensure!(marks.contains("trusted.afr.v-client-0=0x0000000") && !marks.contains("afr.="), "{marks}");
     gluster(&pool, "start v force")?;
-    let (lockstep, volfile) = (lockstep::path(), "/run/shd.vol");
+    let lockstep = lockstep::path();
+    let volfile = "/run/shd.vol";
     pool.run(0, &format!("sed '/self-heal-daemon off/d' /var/lib/glusterd/vols/v/v-shd.vol > {volfile}"))?;
     pool.wait_for(
         0,
@@ -149,7 +150,8 @@ fn same_figures(pool: &Pool, figures: &str, path: &str) -> anyhow::Result<u64> {
 }
 
 fn mount_both(pool: &Pool, source: &str) -> anyhow::Result<()> {
-    let (ours, source) = (lockstep::path(), format!("gluster-00-servers:/{source}"));
+    let ours = lockstep::path();
+    let source = format!("gluster-00-servers:/{source}");
     let line = format!(
         "umount /mnt/v /mnt/real; set -e; mkdir -p /mnt/v /mnt/real
         {} mount.glusterfs {source} /mnt/v; mount -t glusterfs {source} /mnt/real",

@@ -62,7 +62,8 @@ fn check(servers: Implementation, name: &str) -> anyhow::Result<()> {
 pub fn run_on_one_server(checks: &str, servers: Implementation, name: &str) -> anyhow::Result<()> {
     let script = tempfile::NamedTempFile::new()?;
     std::fs::write(script.path(), checks)?;
-    let (script, lockstep) = (script.path().display(), lockstep::path());
+    let script = script.path().display();
+    let lockstep = lockstep::path();
     let line = format!("python3 -u {script} {name} {} {servers:?}", lockstep.display());
     let pool = Pool::start(&[servers])?;
     let outcome = pool.finish_within(0, &line, TIMEOUT)?;

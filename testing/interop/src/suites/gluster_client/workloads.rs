@@ -60,7 +60,8 @@ fn run(servers: Implementation, script: &str, expected: &str) -> anyhow::Result<
 fn posix(servers: Implementation) -> anyhow::Result<()> {
     const SCRIPT: &str =
         concat!(include_str!("../gluster_servers/cases/pjdfstest.sh"), "grep -q ^Summary report");
-    let (real, ours) = (output(GlusterFs, GlusterFs, SCRIPT)?, output(servers, Lockstep, SCRIPT)?);
+    let real = output(GlusterFs, GlusterFs, SCRIPT)?;
+    let ours = output(servers, Lockstep, SCRIPT)?;
     println!("    the original fails {} tests, ours {}", real.lines().count(), ours.lines().count());
     let own: Vec<_> = ours.lines().filter(|failure| !real.lines().any(|line| line == *failure)).collect();
     ensure!(own.is_empty(), "only with our client: {own:#?}");

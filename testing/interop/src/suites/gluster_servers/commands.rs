@@ -137,7 +137,8 @@ impl Pools {
             pool.join(joined)?;
             anyhow::Ok(pool)
         };
-        let (ours, version) = (pool(Implementation::Lockstep)?, version::major()?);
+        let ours = pool(Implementation::Lockstep)?;
+        let version = version::major()?;
         if version > 10 {
             let raise = format!("gluster volume set all cluster.op-version {version}0000");
             for server in [0].into_iter().chain(joined..SERVERS) {
@@ -156,7 +157,8 @@ impl Pools {
     }
 
     fn compare(&self, text: &str) -> anyhow::Result<()> {
-        let (mut expected, mut found) = (UuidNumbers::default(), UuidNumbers::default());
+        let mut expected = UuidNumbers::default();
+        let mut found = UuidNumbers::default();
         let mut differences = String::new();
         for line in read(text, self.version) {
             let original = expected.replace(&transcript(&self.originals, line.typed)?);

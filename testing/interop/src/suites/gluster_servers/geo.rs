@@ -133,7 +133,8 @@ fn arrives(secondary: Implementation, geometry: &str, options: &[&str]) -> anyho
 
 fn through_faults(geometry: &str, options: &[&str]) -> anyhow::Result<()> {
     let sites = Sites::start(&[Lockstep; 3], Lockstep, geometry, options)?;
-    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let pool = sites.pool();
+    let secondary = sites.secondary();
     sites.begin()?;
     let outage = |seconds: u64| std::thread::sleep(Duration::from_secs(seconds));
     let kill_bricks = |server: usize, volume: &str| {
@@ -177,7 +178,8 @@ fn account_and_tls() -> anyhow::Result<()> {
         "set -e; mount -t tmpfs ssl /etc/ssl; cd /etc/ssl; printf '%s' \"$pair\" >glusterfs.key
         openssl x509 -in glusterfs.key | tee glusterfs.pem >glusterfs.ca";
     let sites = Sites::start(&[Lockstep; 2], Lockstep, "replica 2", &[])?;
-    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let pool = sites.pool();
+    let secondary = sites.secondary();
     fill(&sites)?;
     let pair = pool.run(
         0,
@@ -217,7 +219,8 @@ fn account_and_tls() -> anyhow::Result<()> {
 /// Follows the manual.
 fn failover() -> anyhow::Result<()> {
     let sites = Sites::start(&[Lockstep; 2], Lockstep, "replica 2", &[])?;
-    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let pool = sites.pool();
+    let secondary = sites.secondary();
     fill(&sites)?;
     sites.begin()?;
     sites.check_arrival()?;
@@ -251,7 +254,8 @@ fn failover() -> anyhow::Result<()> {
 fn silent_primary() -> anyhow::Result<()> {
     const CLIENTS: &str = "gluster volume status s clients >/run/status";
     let sites = Sites::start(&[Lockstep; 2], Lockstep, "replica 2", &[])?;
-    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let pool = sites.pool();
+    let secondary = sites.secondary();
     sites.begin()?;
     sites.await_checkpoint(0, &sites.command())?;
     let addresses = "awk '/:[0-9]+ +[0-9]/ { print $1 }' /run/status";
@@ -321,7 +325,8 @@ fn removed_brick() -> anyhow::Result<()> {
 /// The session ends between the records of two writes, when the copy already has the size and mtime of the second.
 fn torn_file() -> anyhow::Result<()> {
     let sites = Sites::start(&[Lockstep], Lockstep, "", &[])?;
-    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let pool = sites.pool();
+    let secondary = sites.secondary();
     change(&sites, "yes | head -c 4M >image")?;
     sites.begin()?;
     sites.check_arrival()?;
@@ -423,7 +428,8 @@ fn there_and_back() -> anyhow::Result<()> {
 /// GlusterFS's session continues through the takeover, and starts again afterwards.
 fn secondary_taken_over() -> anyhow::Result<()> {
     let sites = Sites::start(&[GlusterFs], GlusterFs, "", &[])?;
-    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let pool = sites.pool();
+    let secondary = sites.secondary();
     let log = || {
         let tail = |server| pool.run(server, "tail -n 40 /var/log/glusterfs/geo-replication*/*/gsyncd.log");
         [0, secondary].into_iter().flat_map(tail).collect::<String>()

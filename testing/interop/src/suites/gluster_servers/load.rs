@@ -40,7 +40,8 @@ pub fn mixed(root: &Path) -> anyhow::Result<()> {
     let counted = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..THREADS)
             .map(|number| {
-                let (directories, counter) = (&directories, &counter);
+                let directories = &directories;
+                let counter = &counter;
                 scope.spawn(move || {
                     run_thread(number, directories, counter).with_context(|| format!("thread {number}"))
                 })

@@ -54,7 +54,8 @@ pub fn run(segment: &Segment) -> anyhow::Result<()> {
     for line in tutorial_commands() {
         node.run(&line)?;
     }
-    let (lockstep, address) = (lockstep::path(), seat.address());
+    let lockstep = lockstep::path();
+    let address = seat.address();
     let gluster = format!("{} gluster --mode=script volume", lockstep.display());
     node.run(&format!(
         "{} glusterd; {gluster} create webData {address}:/exports/glusterlv00 force; {gluster} start webData",

@@ -34,8 +34,8 @@ impl Trial {
             volume.set(&[implementation], self.options)?;
             transcript(&volume.mount(), self.script)
         };
-        let (expected, found) =
-            (transcript_on(Implementation::GlusterFs)?, transcript_on(Implementation::Lockstep)?);
+        let expected = transcript_on(Implementation::GlusterFs)?;
+        let found = transcript_on(Implementation::Lockstep)?;
         ensure!(found == expected, "the original:\n{expected}\nours:\n{found}");
         Ok(())
     }

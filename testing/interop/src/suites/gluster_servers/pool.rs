@@ -62,7 +62,8 @@ impl Pool {
             });
             format!("127.0.0.1 localhost\n{}", lines.collect::<String>())
         };
-        let (for_servers, for_clients) = (directory.path().join("servers"), directory.path().join("clients"));
+        let for_servers = directory.path().join("servers");
+        let for_clients = directory.path().join("clients");
         std::fs::write(&for_servers, hosts("25"))?;
         // On the client, the bricks' host names resolve to the clients' network.
         std::fs::write(&for_clients, hosts("50"))?;
@@ -80,7 +81,8 @@ impl Pool {
         let pool = Self { number, servers: servers?, client, directory };
         pool.plug(&pool.client, "web0", "eth2", "clients", "192.168.50.100")?;
         for (server, implementation) in implementations.iter().enumerate() {
-            let (container, name) = (&pool.servers[server], name(server));
+            let container = &pool.servers[server];
+            let name = name(server);
             pool.plug(container, &name, "eth2", "servers", &format!("192.168.25.{}", server + 1))?;
             pool.plug(container, &name, "eth3", "clients", &format!("192.168.50.{}", server + 1))?;
             let disk = pool.directory.path().join(&name);
@@ -131,7 +133,8 @@ impl Pool {
         network: &str,
         address: &str,
     ) -> anyhow::Result<()> {
-        let (port, pid) = (self.port(name, card), to.init());
+        let port = self.port(name, card);
+        let pid = to.init();
         output(&mut words(&format!("ip link add {port} type veth peer name {card} netns {pid}")))?;
         output(&mut words(&format!("ip link set {port} master p{}-{network} up", self.number)))?;
         run(to, &format!("ip addr add {address}/24 dev {card}; ip link set {card} up")).map(drop)

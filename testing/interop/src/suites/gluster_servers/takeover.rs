@@ -29,7 +29,8 @@ pub fn there_and_back(geometry: &str) -> anyhow::Result<()> {
         pool.run(0, line)?;
     }
     pool.mount("webData", Implementation::GlusterFs)?;
-    let (directory, stop) = (pool.mounted("webData"), AtomicBool::new(false));
+    let directory = pool.mounted("webData");
+    let stop = AtomicBool::new(false);
     let written = std::thread::scope(|scope| {
         let writer = scope.spawn(|| write_lines(&directory, 0, &stop));
         let changed = take_over(&pool)
@@ -66,7 +67,8 @@ fn take_over(pool: &Pool) -> anyhow::Result<()> {
     pool.run(0, "gluster adopt")?;
     for server in 0..SERVERS {
         pool.wait_for(server, &format!("[ $(gluster pool list | grep -c ' *Connected') = {SERVERS} ]"))?;
-        let (before, after) = (&before[server], volume_info(pool, server)?);
+        let before = &before[server];
+        let after = volume_info(pool, server)?;
         ensure!(*before == after, "before:\n{before}\nafter:\n{after}");
     }
     pool.run(1, "gluster volume set webData diagnostics.client-log-level INFO").map(drop)
@@ -84,7 +86,8 @@ fn hand_back(pool: &Pool, bricks: &[String]) -> anyhow::Result<()> {
     }
     for server in 0..SERVERS {
         pool.wait_for(server, &format!("[ $(gluster pool list | grep -c ' *Connected') = {SERVERS} ]"))?;
-        let (before, after) = (&before[server], volume_info(pool, server)?);
+        let before = &before[server];
+        let after = volume_info(pool, server)?;
         ensure!(*before == after, "before:\n{before}\nafter:\n{after}");
     }
     pool.wait_for(3, &format!("[ $(gluster volume status webData | grep -c '^Brick.* Y ') = {SERVERS} ]"))?;

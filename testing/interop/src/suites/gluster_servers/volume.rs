@@ -362,8 +362,8 @@ impl Volume {
 
     /// Mounts the volume with a client that stays in the foreground.
     fn mount_at(&self, place: &Path, implementation: Implementation) -> anyhow::Result<Child> {
-        let (volfile, log) =
-            (self.directory.path().join("client.vol"), self.directory.path().join("client.log"));
+        let volfile = self.directory.path().join("client.vol");
+        let log = self.directory.path().join("client.log");
         let mut command = match implementation {
             Implementation::Lockstep => {
                 let mut command = lockstep::personality("mount.glusterfs");
@@ -403,7 +403,8 @@ impl Volume {
             return clients;
         }
         let names: Vec<String> = (0..bricks).map(|number| format!("v-client-{number}")).collect();
-        let (pending, below) = (names.join(","), names.join(" "));
+        let pending = names.join(",");
+        let below = names.join(" ");
         let arbiter = if self.setup.has_arbiter { " option arbiter-count 1\n" } else { "" };
         clients
             + &format!(
@@ -461,7 +462,8 @@ impl Volume {
                 find .glusterfs/[0-9a-f][0-9a-f] ! -type d -printf '%p %l\\n' | sort";
             shell(&self.brick(number), script)
         };
-        let (first, second) = (describe(0)?, describe(1)?);
+        let first = describe(0)?;
+        let second = describe(1)?;
         if first == second {
             return Ok(None);
         }
@@ -529,7 +531,8 @@ fn brick_volfile(brick: &str, port: u16, is_arbiter: bool, options: &[(&str, &st
     let server = format!(
         " option transport-type tcp\n option transport.socket.listen-port {port}\n option auth.addr.{brick}.allow *\n"
     );
-    let (mut text, mut below) = (String::new(), "");
+    let mut text = String::new();
+    let mut below = "";
     for (name, kind, own, is_always_there) in [
         ("v-posix", "storage/posix", posix.as_str(), true),
         ("v-arbiter", "features/arbiter", "", is_arbiter),

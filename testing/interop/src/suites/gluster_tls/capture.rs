@@ -21,7 +21,8 @@ fn capture(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Vec<u8>>
     sockopt::set_socket_timeout(&socket, Timeout::Recv, Some(Duration::from_millis(100)))?;
     let is_done = AtomicBool::new(false);
     let read = || {
-        let (mut frames, mut frame) = (Vec::new(), vec![0; 1 << 17]);
+        let mut frames = Vec::new();
+        let mut frame = vec![0; 1 << 17];
         loop {
             match rustix::net::recv(&socket, &mut frame[..], RecvFlags::empty()) {
                 Ok((length, _)) => frames.extend_from_slice(&frame[..length]),

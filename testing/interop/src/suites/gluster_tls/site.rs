@@ -73,9 +73,11 @@ impl Site {
         let key = |name: &str| Identity::new(scratch.path(), name, RSA);
         let mut issuer = key("root")?.self_signed()?;
         let mut authorities = vec![issuer.clone()];
-        for name in ["upper", "lower"].into_iter().filter(|_| trust == Trust::LongChain) {
-            issuer = key(name)?.issued_by(&issuer, CURRENT, AUTHORITY)?;
-            authorities.push(issuer.clone());
+        if trust == Trust::LongChain {
+            for name in ["upper", "lower"].into_iter() {
+                issuer = key(name)?.issued_by(&issuer, CURRENT, AUTHORITY)?;
+                authorities.push(issuer.clone());
+            }
         }
         let mut site = Self {
             pool: Pool::start(implementations)?,

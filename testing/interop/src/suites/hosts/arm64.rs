@@ -22,7 +22,8 @@ fn expect(guest: &Guest, path: &str, checksum: &str) -> anyhow::Result<()> {
 
 /// Each server has a volume of its own name, and mounts all three.
 pub fn gluster(site: &Site) -> anyhow::Result<()> {
-    let ([alpha, bravo], delta) = (site.pair(), site.guest(Name::Delta));
+    let [alpha, bravo] = site.pair();
+    let delta = site.guest(Name::Delta);
     delta.expect("uname -m; dpkg-query -Wf '${Architecture}' lockstep", "aarch64\narm64")?;
     [alpha, delta].into_iter().try_for_each(|guest| guest.run("lockstep links enable gluster").map(drop))?;
     site.all(
@@ -47,7 +48,8 @@ pub fn gfs2_on_drbd(site: &Site) -> anyhow::Result<()> {
         on bravo { address 10.0.0.3:7788; } on delta { address 10.0.0.5:7788; } }";
     const TAKE: &str = "drbdadm primary r0; mount -t gfs2 /dev/drbd0 /srv";
     const RELEASE: &str = "umount /srv; udevadm settle; drbdadm secondary r0";
-    let (bravo, delta) = (site.guest(Name::Bravo), site.guest(Name::Delta));
+    let bravo = site.guest(Name::Bravo);
+    let delta = site.guest(Name::Delta);
     delta.run("lockstep links enable drbd gfs2")?;
     site.all(&format!("echo '{CONFIGURATION}' > /etc/drbd.conf; drbdadm create-md r0; drbdadm up r0"))?;
     delta.run(&format!(

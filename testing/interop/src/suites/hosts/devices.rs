@@ -32,7 +32,8 @@ pub fn without_configuration(site: &Site) -> anyhow::Result<()> {
     alpha.run("lockstep links enable drbd")?;
     bravo.run("modprobe -r drbd; modprobe drbd")?;
     for (node, peer) in [(alpha, Name::Bravo), (bravo, Name::Alpha)] {
-        let (own, other) = (node.name().address(), peer.address());
+        let own = node.name().address();
+        let other = peer.address();
         node.run(&format!(
             "drbdmeta --force 3 v08 /dev/vdc 0 create-md
             drbdsetup new-resource resource3; drbdsetup new-minor resource3 3 0

@@ -132,7 +132,8 @@ pub static DATABASE: Stage = Stage {
     name: "database",
     start: Start::Stage(&CLUSTER),
     build: |site| {
-        let (alpha, client) = (site.guest(Name::Alpha), site.guest(Name::Charlie));
+        let alpha = site.guest(Name::Alpha);
+        let client = site.guest(Name::Charlie);
         site.both("mkdir /srv/db; printf secret > /etc/db.key; chmod 600 /etc/db.key")?;
         let programs = alpha.run("echo /usr/lib/postgresql/*/bin")?;
         alpha.run(&format!(

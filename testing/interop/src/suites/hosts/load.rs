@@ -37,7 +37,8 @@ impl Load {
     pub fn install(self, guest: &Guest, command: Option<&str>) -> anyhow::Result<()> {
         let Self { unit, path, offset } = self;
         let writer = format!("/usr/bin/python3 -S {PROGRAM_PATH} write {path} {offset}");
-        let (program, command) = (program(), command.unwrap_or(&writer));
+        let program = program();
+        let command = command.unwrap_or(&writer);
         guest.run(&format!(
             "{program}
 cat > /etc/systemd/system/{unit}.service << 'END'

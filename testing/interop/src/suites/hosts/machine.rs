@@ -88,7 +88,8 @@ impl Machine {
     /// Starts QEMU with the processor paused. The tap device has the guest's name.
     pub fn start(platform: Platform, name: Name, origin: Origin<'_>) -> anyhow::Result<Self> {
         let platform = platform.of(name);
-        let (image, directory) = (platform.distribution.directory()?, tempfile::tempdir()?);
+        let image = platform.distribution.directory()?;
+        let directory = tempfile::tempdir()?;
         let files = directory.path();
         fs::create_dir(files.join("given"))?;
         match origin {
@@ -96,7 +97,9 @@ impl Machine {
             Origin::Snapshot(snapshot) | Origin::Disks(snapshot, _) => copy_files(snapshot, files)?,
         }
         let memory_mib = if let Origin::Disks(_, memory_mib) = origin { memory_mib } else { MEMORY_MIB };
-        let (emulator, host, tap) = (platform.emulator()?, name as u8, name.text());
+        let emulator = platform.emulator()?;
+        let host = name as u8;
+        let tap = name.text();
         let mut qemu = words(&format!(
             "{emulator} -m {memory_mib} {HARDWARE} -netdev tap,id=net,ifname={tap},script=no,downscript=no
              -device virtio-net-pci,netdev=net,mac=52:54:00:00:00:0{host},romfile="

@@ -70,7 +70,8 @@ pub fn volume(site: &Site) -> anyhow::Result<()> {
 }
 
 pub fn install_fence_agent(site: &Site) -> anyhow::Result<()> {
-    let (path, agent) = ("/usr/sbin/fence_switch", power_switch::AGENT);
+    let path = "/usr/sbin/fence_switch";
+    let agent = power_switch::AGENT;
     site.all(&format!("cat > {path} << 'END'\n{agent}END\nchmod +x {path}"))
 }
 

@@ -15,7 +15,8 @@ pub const SMALL_MIB: u32 = 512;
 pub fn write_through(site: &Site, load: Load) -> anyhow::Result<()> {
     site.all("fallocate -l 512M /swap; chmod 600 /swap; mkswap /swap; swapon /swap")?;
     products::verify(site)?;
-    let (alpha, path) = (site.guest(Name::Alpha), format!("{}.large", load.path));
+    let alpha = site.guest(Name::Alpha);
+    let path = format!("{}.large", load.path);
     let others = products::LOADS.map(|other| if other.unit == load.unit { "" } else { other.unit }).join(" ");
     alpha.run(&format!("systemctl stop {others}"))?;
     // Each command writes a part, so that it ends within its time limit.

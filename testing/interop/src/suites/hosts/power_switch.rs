@@ -34,7 +34,8 @@ struct State {
 impl PowerSwitch {
     /// Serves requests until the process ends.
     pub fn start() -> anyhow::Result<Self> {
-        let (switch, listener) = (Self::default(), TcpListener::bind((ADDRESS, PORT))?);
+        let switch = Self::default();
+        let listener = TcpListener::bind((ADDRESS, PORT))?;
         let server = switch.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -61,7 +62,8 @@ impl PowerSwitch {
         let mut line = String::new();
         BufReader::new(stream.take(REQUEST_BYTES_MAX)).read_line(&mut line)?;
         let (action, name) = line.trim().split_once(' ').context("expected ACTION NAME")?;
-        let (name, mut state) = (Name::parse(name)?, self.state.lock());
+        let name = Name::parse(name)?;
+        let mut state = self.state.lock();
         let (_, monitor) =
             state.outlets.iter().find(|(outlet, _)| *outlet == name).cloned().context("not connected")?;
         match action {

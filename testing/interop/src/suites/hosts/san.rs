@@ -94,7 +94,8 @@ pub fn rolling_reboot(site: &Site) -> anyhow::Result<()> {
 }
 
 pub fn lost_path(site: &Site) -> anyhow::Result<()> {
-    let (alpha, target) = (site.guest(Name::Alpha), site.guest(Name::Charlie));
+    let alpha = site.guest(Name::Alpha);
+    let target = site.guest(Name::Charlie);
     for portal in ["10.0.0.4", "10.0.1.4"] {
         target.run(&format!(
             "nft 'add table ip cut; add chain ip cut input {{ type filter hook input priority 0; }}

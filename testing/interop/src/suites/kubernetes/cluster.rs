@@ -44,10 +44,8 @@ impl Cluster {
                 names,
                 |name| if name == "secure" { Init::Tiny } else { Init::Systemd },
             );
-        let (paths, prepare) = (
-            format!("PROGRAMS='{}' IMAGES='{}'", programs.display(), images.path().display()),
-            include_str!("files/prepare.sh"),
-        );
+        let paths = format!("PROGRAMS='{}' IMAGES='{}'", programs.display(), images.path().display());
+        let prepare = include_str!("files/prepare.sh");
         let cluster =
             Self { site, has_sidecars: !sidecars.is_empty(), upgrades: Cell::new(0), _images: images };
         cluster.control().run(&format!("{paths}\n{prepare}{}", include_str!("files/control.sh")));

@@ -108,7 +108,8 @@ pub fn killed_plugins() {
 
 pub fn outages() {
     let plugins = Plugins::start(Pool::Lockstep);
-    let (pool, node) = (plugins.pool(), plugins.node());
+    let pool = plugins.pool();
+    let node = plugins.node();
     plugins.add_volume("data", "", 2, &[QUOTA]);
     let id = plugins.create(creation("data", "a", 8 * MIB)).unwrap().volume_id;
     plugins.publish(publication(&id, "a")).unwrap();

@@ -16,13 +16,14 @@ const LOAD: &str = r"until test -e /run/stop; do
 const PAUSE_S_MAX: f64 = 9.0;
 
 pub fn web_pods(cluster: &Cluster) {
-    let (control, begun) = (cluster.control(), Instant::now());
+    let control = cluster.control();
+    let begun = Instant::now();
     let tell = |text: &str| println!("{:5.1} s  {text}", begun.elapsed().as_secs_f64());
     let tally = || {
         let log = control.run("cat /run/requests");
         let slowest = log.lines().filter_map(|line| line.split_once(' ')?.1.parse().ok()).fold(0.0, f64::max);
-        let (all, failed) =
-            (log.lines().count(), log.lines().filter(|line| !line.starts_with("200 ")).count());
+        let all = log.lines().count();
+        let failed = log.lines().filter(|line| !line.starts_with("200 ")).count();
         tell(&format!("  {all} requests so far, {failed} failed; the slowest took {slowest:.2} s."));
         assert!(slowest < PAUSE_S_MAX);
         assert!(all > 0 && failed == 0, "{}", control.run("grep -v ^200 /run/requests | head"));

@@ -81,7 +81,8 @@ pub fn creation(volume: &str, name: &str, bytes: i64) -> CreateVolumeRequest {
 
 /// The request to mount a claim on /mnt/`target`.
 pub fn publication(id: &str, target: &str) -> PublishRequest {
-    let (volume_id, target_path) = (id.to_owned(), format!("/mnt/{target}"));
+    let volume_id = id.to_owned();
+    let target_path = format!("/mnt/{target}");
     PublishRequest { volume_id, target_path, volume_capability: Some(shared()), ..PublishRequest::default() }
 }
 

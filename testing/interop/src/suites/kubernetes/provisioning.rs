@@ -21,7 +21,8 @@ fn await_metric(cluster: &Cluster, name: &str, value: &str) {
 }
 
 pub fn claims(cluster: &Cluster) {
-    let (control, alpha) = (cluster.control(), cluster.server("alpha"));
+    let control = cluster.control();
+    let alpha = cluster.server("alpha");
     let mut first = idle_pod("first", "node0", &["web"]);
     first["spec"]["securityContext"] = json!({"runAsUser": 1000, "fsGroup": 2000});
     let class = json!({
@@ -67,7 +68,8 @@ pub fn claims(cluster: &Cluster) {
 
 /// Follows the manual. `controller` and `definitions` are Kubernetes's snapshot controller and its CRDs.
 pub fn snapshots(cluster: &Cluster, controller: &Path, definitions: &Path) {
-    let (control, alpha) = (cluster.control(), cluster.server("alpha"));
+    let control = cluster.control();
+    let alpha = cluster.server("alpha");
     control.upload(
         definitions,
         "exec > /dev/null; kubectl create -f -; kubectl wait --for condition=Established crd --all",

@@ -15,7 +15,8 @@ fn new_identity(name: &str) -> String {
 
 /// The mount must also use a renewed Secret, when it next connects.
 pub fn from_a_secret(cluster: &Cluster) {
-    let (server, control) = (cluster.server("secure"), cluster.control());
+    let server = cluster.server("secure");
+    let control = cluster.control();
     server.run(&format!(
         "{} > /etc/ssl/glusterfs.key; openssl x509 -in /etc/ssl/glusterfs.key -out /etc/ssl/glusterfs.pem",
         new_identity("secure")

@@ -59,7 +59,8 @@ fn set_up(site: &Site) {
     a.run("drbdadm primary r0; mkfs.ext4 -q /dev/drbd0");
     a.wait("drbdadm secondary r0");
     // The writer needs no fencing, because it writes only to the DRBD device.
-    let (program, log) = (writer::PROGRAM, writer::LOG);
+    let program = writer::PROGRAM;
+    let log = writer::LOG;
     a.run(&format!(
         "crm -w configure << END
 primitive disk ocf:lockstep:drbd params drbd_resource=r0 op monitor interval=2s

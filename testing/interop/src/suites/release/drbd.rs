@@ -25,7 +25,8 @@ const GFS2: &str = "/srv/gfs2";
 /// Attaches backing disks to the lab servers for the DRBD resource `r<minor>`, and writes the resource's
 /// configuration, into which the text `sections` is inserted.
 pub fn configure(site: &Site, minor: usize, size_mib: u32, sections: &str) {
-    let (disk, port) = (DISKS[minor], 7788 + minor);
+    let disk = DISKS[minor];
+    let port = 7788 + minor;
     let resource = format!(
         "resource r{minor} {{
     device /dev/drbd{minor}; disk {disk}1; meta-disk internal;
@@ -76,7 +77,8 @@ pub fn upgrade_under_supervisors(server: Server<'_>, status: i32, upgraded: &[&s
 /// then the Primary is upgraded.
 pub fn upgrade(old: &Path, current: &Path) {
     let site = Site::boot(PAIR, Init::Systemd);
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     site.install(old);
     writer::install(&site);
     configure(&site, 0, 64, "");
@@ -127,7 +129,8 @@ pub fn upgrade(old: &Path, current: &Path) {
 /// online verification.
 pub fn mixed(first: &Path, second: &Path) {
     let site = Site::boot(PAIR, Init::Tiny);
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     a.install(first);
     b.install(second);
     a.add_other_tools(second);

@@ -77,7 +77,8 @@ fn unmount_and_check(nodes: [Server<'_>; 2]) {
 /// certificate, so the first must fall back to the old peer's protocols.
 pub fn upgrade(old: &Path, current: &Path) {
     let site = Site::boot(SERVERS, Init::Systemd);
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     site.install(old);
     set_up(&site);
     for (node, peer) in [(b, a), (a, b)] {
@@ -117,7 +118,8 @@ fn replace_workers(site: &Site, [node, peer]: [Server<'_>; 2]) {
 /// journal of the first.
 pub fn mixed(first: &Path, second: &Path) {
     let site = Site::boot(SERVERS, Init::Tiny);
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     a.install(first);
     b.install(second);
     a.add_other_tools(second);

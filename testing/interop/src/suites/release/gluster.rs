@@ -182,7 +182,8 @@ pub fn mixed(first: &Path, second: &Path) {
 /// Tests option changes in a pool that mixes two Lockstep releases. The releases accept different options,
 /// but every server must apply a change that one of them has accepted.
 fn change_options(site: &Site) {
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     change(site, b, "gluster volume create spare {a,b}:/bricks/spare force");
     for server in [a, b] {
         for option in ["server.ssl on", "nfs.disable off", "performance.parallel-readdir on"] {
@@ -198,7 +199,8 @@ fn change_options(site: &Site) {
 
 /// Tests that the clients of two Lockstep versions overwrite and read each other's fragments and shards.
 fn share_dispersed_and_sharded_files(site: &Site) {
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     change(site, b, "gluster volume set all cluster.op-version 110000");
     change(site, a, "gluster volume create coded disperse 3 {a,b,c}:/bricks/coded force");
     change(site, b, "gluster volume create shards replica 3 {a,b,c}:/bricks/shards force");
@@ -226,7 +228,8 @@ fn share_dispersed_and_sharded_files(site: &Site) {
 /// Tests that the rebalance process of each of two Lockstep versions migrates files to a brick of the other
 /// version.
 fn rebalance(site: &Site) {
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     change(site, a, "gluster volume create spread a:/bricks/spread force; gluster volume start spread");
     await_bricks(b, "spread", 1);
     mount(b, "spread");

@@ -55,7 +55,8 @@ pub fn cluster(old: &Path, current: &Path) {
 /// Tests that a server of an obsolete release does not join a pool, and that its bricks are not mounted.
 pub fn pool(old: &Path, current: &Path) {
     let site = Site::boot(PAIR, Init::Tiny);
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     a.install(current);
     b.install(old);
     site.all("mkdir /bricks; glusterd");

@@ -242,7 +242,8 @@ impl Cluster {
 
     fn change_definition(&mut self) -> Option<()> {
         let instance = self.any_instance(ACTIVE)?;
-        let (change, value): (usize, String) = (self.random.between(0, 9), self.new_id("value"));
+        let change: usize = self.random.between(0, 9);
+        let value: String = self.new_id("value");
         let mut on_one_node = self.pairs("instance_attributes", &[("state", &value)]).with("score", "5");
         let condition = self.element("expression").with("attribute", "#uname").with("operation", "eq");
         let children = vec![condition.with("value", self.any_node().name)];
@@ -312,7 +313,8 @@ impl Cluster {
     }
 
     fn change_constraints(&mut self) -> Option<()> {
-        let (resource, node) = (self.random.any(&self.resources)?, self.any_node());
+        let resource = self.random.any(&self.resources)?;
+        let node = self.any_node();
         match self.random.pick(&[Some("INFINITY"), Some("-INFINITY"), None]) {
             Some(score) => self.add_location(&resource.id, &node.name, score),
             None => self.add_constraint(),

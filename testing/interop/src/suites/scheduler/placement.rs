@@ -72,7 +72,9 @@ impl Cluster {
 
     fn add_preference(&mut self) -> Option<()> {
         let resource = self.random.any(&self.resources)?;
-        let (id, node, score) = (self.part(&resource), self.any_node(), self.random.pick(LOCATION_SCORES));
+        let id = self.part(&resource);
+        let node = self.any_node();
+        let score = self.random.pick(LOCATION_SCORES);
         self.add_location(&id, &node.name, score);
         if resource.is_promotable() && self.random.chance(30) {
             self.section("constraints").children.last_mut()?.set("role", "Promoted");
@@ -101,7 +103,8 @@ impl Cluster {
 
     /// A resource, or one instance of a clone, has been stopped on its node.
     fn stop_instance(&mut self) -> Option<()> {
-        let (resource, node) = (self.random.any(&self.resources)?, self.any_node());
+        let resource = self.random.any(&self.resources)?;
+        let node = self.any_node();
         let mut instances = self.instances_after(ACTIVE);
         instances.retain(|own| {
             own.node.id == node.id && resource.primitives.iter().any(|member| member.id == own.primitive.id)

@@ -163,7 +163,8 @@ fn survives(lab: &TestLab, Target { port, log, check }: Target, crowds: &[&[Beha
     let descriptors = || number(lab, &format!("ls /proc/{pid}/fd | wc -l"));
     let lines = || number(lab, &format!("wc -l < {log}"));
     let sockets = || lab.inside("c", "ss -Htn state established | awk '{ print $3, $4 }'");
-    let (mib_before, descriptors_before) = (mib("VmRSS"), descriptors());
+    let mib_before = mib("VmRSS");
+    let descriptors_before = descriptors();
     lab.wait_until(super::TIMEOUT, "c", "test $(ss -Htn state established | wc -l) = 4");
     let idle_clients = sockets();
     let serves = || {
@@ -186,7 +187,8 @@ fn survives(lab: &TestLab, Target { port, log, check }: Target, crowds: &[&[Beha
             );
         });
         let time = serves();
-        let (growth, logged) = (mib("VmHWM").saturating_sub(mib_before), lines() - lines_before);
+        let growth = mib("VmHWM").saturating_sub(mib_before);
+        let logged = lines() - lines_before;
         let held = descriptors().saturating_sub(descriptors_before);
         eprintln!(
             "{port} {behaviours:?}: {mib_before} + {growth} MiB, {held} descriptors, {logged} lines, {time:.1?}"

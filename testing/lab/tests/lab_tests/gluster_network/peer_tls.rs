@@ -36,7 +36,8 @@ fn is_visible(lab: &TestLab, server: &str, text: &str, work: impl FnOnce()) -> b
     let socket = on_network_of(lab, server, open);
     sockopt::set_socket_recv_buffer_size_force(&socket, 64 << 20).unwrap();
     work();
-    let (mut frames, mut frame) = (Vec::new(), vec![0; 1 << 17]);
+    let mut frames = Vec::new();
+    let mut frame = vec![0; 1 << 17];
     while let Ok((length, _)) = rustix::net::recv(&socket, &mut frame[..], RecvFlags::DONTWAIT) {
         frames.extend_from_slice(&frame[..length]);
     }
@@ -144,7 +145,8 @@ fn wrong_and_missing_certificates_are_refused_with_a_reason() {
     if !can_run("wrong_and_missing_certificates_are_refused_with_a_reason") {
         return;
     }
-    let (lab, log) = (start("peer-refusals"), format!("cat {GLUSTERD_LOG}"));
+    let lab = start("peer-refusals");
+    let log = format!("cat {GLUSTERD_LOG}");
     lab.inside("a", "lockstep tls create /other b");
     install(&lab, "/pki", "a");
     install(&lab, "/other", "b");
@@ -181,7 +183,8 @@ fn a_server_checks_every_call_itself() {
     if !can_run("a_server_checks_every_call_itself") {
         return;
     }
-    let (lab, directory) = (start("peer-calls"), tempfile::tempdir().unwrap());
+    let lab = start("peer-calls");
+    let directory = tempfile::tempdir().unwrap();
     install(&lab, "/pki", "a");
     for file in ["node.pem", "ca.pem"] {
         std::fs::write(directory.path().join(file), lab.inside("a", &format!("cat /pki/c/{file}"))).unwrap();

@@ -48,7 +48,8 @@ fn a_reinstalled_server_rejoins() {
     let volume_id = lab.inside("a", "sed -n 's/^volume-id=//p' /var/lib/glusterd/vols/v/info | tr -d '\\n-'");
 
     // Knowing a server's UUID is not enough.
-    let (own, borrowed) = (uuid(&lab, "d"), uuid(&lab, "c"));
+    let own = uuid(&lab, "d");
+    let borrowed = uuid(&lab, "c");
     let restart_d_as = |id: &str| {
         lab.inside(
             "d",

@@ -84,7 +84,8 @@ impl Agents {
         };
         let instance =
             self.instances.entry(key).or_insert(Instance { level, is_broken: false, has_left: false });
-        (instance.level, instance.has_left) = (instance.level.max(level), false);
+        instance.level = instance.level.max(level);
+        instance.has_left = false;
         let source =
             self.migrations.get(id).filter(|(_, target)| call.action == "migrate_from" && target == node);
         let has_left = |other: &str| {

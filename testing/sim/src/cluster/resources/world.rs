@@ -182,8 +182,8 @@ impl World {
         self.trace(|| format!("view {members:?}"));
         let coordinator =
             members.get(self.rng.below(members.len().max(1) as u64) as usize).cloned().unwrap_or_default();
-        (self.controller, self.accounted) =
-            (Controller::new(&coordinator, members.clone()), Accounted::default());
+        self.controller = Controller::new(&coordinator, members.clone());
+        self.accounted = Accounted::default();
         self.controller.configure(Arc::clone(&self.configuration));
         self.evicted.clear();
         for member in members {
@@ -197,10 +197,12 @@ impl World {
     pub fn reconnect(&mut self, name: &str) {
         self.disconnect(name);
         self.serial += 1;
-        let (session, now) = (self.serial, self.time());
+        let session = self.serial;
+        let now = self.time();
         let configuration = Arc::clone(&self.configuration);
         let node = self.node(name);
-        (node.session, node.received) = (Some(session), 0);
+        node.session = Some(session);
+        node.received = 0;
         node.executor.iter_mut().for_each(|executor| executor.configure(Arc::clone(&configuration), now));
         self.controller.reset_member(name);
         self.send_report(name);
@@ -311,7 +313,8 @@ impl World {
     fn join(&mut self, name: &str) {
         let Some(absence) = self.absences.remove(name) else { return };
         self.serial += 1;
-        let (configuration, serial) = (Arc::clone(&self.configuration), self.serial);
+        let configuration = Arc::clone(&self.configuration);
+        let serial = self.serial;
         let node = self.node(name);
         node.executor.get_or_insert_with(|| Executor::new(name, configuration));
         node.session = Some(serial);
@@ -323,7 +326,8 @@ impl World {
     }
 
     fn end_call(&mut self, name: &str, call: &Call) {
-        let (outcome, now) = (self.agents.end(name, call), self.time());
+        let outcome = self.agents.end(name, call);
+        let now = self.time();
         let is_quiet = !call.interval.is_zero() && [0, 8].contains(&outcome.exit_code);
         if !is_quiet {
             self.trace(|| format!("{name} {} {} = {}", call.resource, call.action, outcome.exit_code));
@@ -365,7 +369,8 @@ impl World {
         halt.iter_mut().for_each(|halt| drop(halt.advance(executor, now)));
         let has_halted = halt.take_if(|halt| halt.is_done()).is_some();
         *is_evicted &= !has_halted;
-        let (jobs, incarnation) = (executor.poll(now), *incarnation);
+        let jobs = executor.poll(now);
+        let incarnation = *incarnation;
         if executor.take_changed() || has_halted {
             self.send_report(name);
         }
@@ -427,7 +432,9 @@ impl World {
 
 impl Node {
     fn off(incarnation: u64) -> Self {
-        let (executor, session, halt) = (None, None, None);
+        let executor = None;
+        let session = None;
+        let halt = None;
         Self {
             executor,
             incarnation,

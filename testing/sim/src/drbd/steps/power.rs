@@ -53,7 +53,8 @@ impl World {
         }
         let node = 1 - lost;
         if self.rng.chance(75) && self.nodes[node].is_up() && self.may_be_promoted(node) {
-            if let Some(model) = self.model.as_mut().filter(|_| self.nodes[node].connection() < C::Connected)
+            if let Some(model) = self.model.as_mut()
+                && self.nodes[node].connection() < C::Connected
             {
                 let checked = check::disk_holds_promises(model, &self.nodes[node], node);
                 self.expect(checked.map_err(|(_, why)| ("the_survivor_holds_every_acknowledged_write", why)));

@@ -51,7 +51,8 @@ impl Session {
     }
 
     fn request_page(&self, files: &FileRequest<'_>, file: &Inode, first: u32) -> Result<Vec<u8>, Error> {
-        let (since, mut page) = (self.kernel.version(), cells::fill(u32::MAX, PAGE_CELLS));
+        let since = self.kernel.version();
+        let mut page = cells::fill(u32::MAX, PAGE_CELLS);
         let length = files.read_for_page_cache(file.ino, cells::offset_of(first), &mut page)?.len;
         page.truncate(length);
         threads::sleep(Duration::ZERO);

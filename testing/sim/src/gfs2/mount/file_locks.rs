@@ -45,7 +45,8 @@ impl FileLock {
     }
 
     fn acquire(&self, request: &Request<'_>, file: u64, owner: u64) -> Result<(), Errno> {
-        let (dlm, id) = (&request.server.dlm, request.id);
+        let dlm = &request.server.dlm;
+        let id = request.id;
         if let Some(delay) = self.interrupt_after {
             let dlm = Arc::clone(dlm);
             spawn("interrupt", move || {

@@ -114,7 +114,8 @@ impl State {
         self.version += 1;
         let inode = self.inodes.get_mut(&ino).expect("the inode is in use");
         inode.running_changes = inode.running_changes.strict_add_signed(running);
-        (inode.changed_at, inode.attributes) = (self.version, None);
+        inode.changed_at = self.version;
+        inode.attributes = None;
         inode.pages.clear();
     }
 }

@@ -63,11 +63,13 @@ impl Session {
         at: Name<'_>,
         make: impl Fn(&FileRequest<'_>, &[u8]) -> Result<Attributes, Error>,
     ) -> Result<Inode, Error> {
-        let ((directory, name), since) = (at, self.kernel.version());
+        let (directory, name) = at;
+        let since = self.kernel.version();
         self.kernel.change(&[directory], || {
             self.kernel.drop_dentry(directory, name);
             self.supervisor.request(|request| {
-                let (files, name) = (&request.files, self.site.plan.name(name));
+                let files = &request.files;
+                let name = self.site.plan.name(name);
                 let made = match request.delivery {
                     Delivery::Begun => files.lookup(directory.ino, &name)?,
                     _ => make(files, &name)?,
@@ -145,7 +147,8 @@ impl Session {
     }
 
     pub fn create(&self, at: Name<'_>, kind: FileType, owner: u32) -> Outcome<Inode> {
-        let ((directory, name), tag) = (at, self.new_stamp());
+        let (directory, name) = at;
+        let tag = self.new_stamp();
         let new = NewInode {
             mode: kind as u32,
             umask: 0,

@@ -131,7 +131,8 @@ fn new_server(
 
 fn start_threads(session: &Rc<Session>, server: &Server) {
     let start = |name: &str, work: fn(&Session, &FileSystem)| {
-        let (session, fs) = (Rc::clone(session), Arc::clone(&server.fs));
+        let session = Rc::clone(session);
+        let fs = Arc::clone(&server.fs);
         spawn(name, move || work(&session, &fs));
     };
     // A failure in one of these threads is a withdraw, which the unmount reports.
@@ -148,7 +149,8 @@ fn start_threads(session: &Rc<Session>, server: &Server) {
 }
 
 fn run_periodic_tasks(session: &Session, fs: &FileSystem) -> Result<(), gfs2_fs::Error> {
-    let (mut committed, mut quotas_synced) = (Instant::now(), Instant::now());
+    let mut committed = Instant::now();
+    let mut quotas_synced = Instant::now();
     loop {
         threads::sleep(TICK);
         let is_due = committed.elapsed() >= session.site.plan.commit_interval;

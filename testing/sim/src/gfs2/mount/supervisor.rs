@@ -112,7 +112,8 @@ impl Supervisor {
     pub fn request<T>(&self, mut handle: impl FnMut(&Request<'_>) -> T) -> T {
         let id = self.last_request.get() + 1;
         self.last_request.set(id);
-        let (mut reply, mut is_resent) = (None, false);
+        let mut reply = None;
+        let mut is_resent = false;
         loop {
             let server =
                 self.changed.wait_for(|| self.server().filter(|_| is_resent || !self.has_queued_resends()));

@@ -121,11 +121,17 @@ impl Descriptor for Open {
         let node = &image.nodes[inode];
         // SAFETY: `struct stat` consists of integers, some of them private padding.
         let mut stat: Stat = unsafe { std::mem::zeroed() };
-        (stat.st_ino, stat.st_nlink) = (inode as u64 + 1, image.links(node).into());
-        (stat.st_mode, stat.st_uid, stat.st_gid, stat.st_rdev) = (node.mode, node.uid, node.gid, node.device);
-        (stat.st_size, stat.st_blocks) = (node.data.len() as _, node.data.len().div_ceil(512) as _);
-        (stat.st_mtime, stat.st_mtime_nsec, stat.st_blksize) =
-            (node.mtime.0, node.mtime.1 as _, BLOCK_BYTES as _);
+        stat.st_ino = inode as u64 + 1;
+        stat.st_nlink = image.links(node).into();
+        stat.st_mode = node.mode;
+        stat.st_uid = node.uid;
+        stat.st_gid = node.gid;
+        stat.st_rdev = node.device;
+        stat.st_size = node.data.len() as _;
+        stat.st_blocks = node.data.len().div_ceil(512) as _;
+        stat.st_mtime = node.mtime.0;
+        stat.st_mtime_nsec = node.mtime.1 as _;
+        stat.st_blksize = BLOCK_BYTES as _;
         Ok(stat)
     }
 
@@ -156,7 +162,8 @@ impl Descriptor for Open {
 
     fn chown(&self, uid: Option<u32>, gid: Option<u32>) -> Result<()> {
         self.change(|image| {
-            let (inode, node) = (self.inode, &image.nodes[self.inode]);
+            let inode = self.inode;
+            let node = &image.nodes[self.inode];
             // chown clears set-user-ID, and set-group-ID if the group may execute the file.
             let lost = if node.mode & 0o010 == 0 { 0o4000 } else { 0o6000 };
             let mode = if node.kind().is_dir() { node.mode } else { node.mode & !lost };
@@ -166,7 +173,8 @@ impl Descriptor for Open {
 
     fn chmod(&self, mode: Mode) -> Result<()> {
         self.change(|image| {
-            let (inode, node) = (self.inode, &image.nodes[self.inode]);
+            let inode = self.inode;
+            let node = &image.nodes[self.inode];
             Ok(Change::Own {
                 inode,
                 mode: node.kind().as_raw_mode() | mode.bits(),
@@ -251,8 +259,8 @@ impl Descriptor for Open {
     fn rename(&self, path: &[u8], to: &dyn Descriptor, to_path: &[u8]) -> Result<()> {
         let mut disk = self.disk.lock();
         let image = &disk.image;
-        let ((old, moved), (new, replaced)) =
-            (image.name(self.inode, path)?, image.name(self.other(to)?, to_path)?);
+        let (old, moved) = image.name(self.inode, path)?;
+        let (new, replaced) = image.name(self.other(to)?, to_path)?;
         let moved = moved.ok_or(Errno::NOENT)?;
         match replaced {
             _ if image.is_within(new.0, moved) => return Err(Errno::INVAL),

@@ -172,7 +172,9 @@ impl Image {
             }
             &Change::Own { inode, mode, uid, gid } => {
                 let node = &mut self.nodes[inode];
-                (node.mode, node.uid, node.gid) = (mode, uid, gid);
+                node.mode = mode;
+                node.uid = uid;
+                node.gid = gid;
             }
             &Change::Touch { inode, mtime } => self.nodes[inode].mtime = mtime,
             Change::Xattr { inode, name, value } => {
@@ -184,7 +186,8 @@ impl Image {
                 }
             }
             Change::Write { file, offset, bytes } => {
-                let (data, end) = (&mut self.modify(*file).data, offset + bytes.len());
+                let data = &mut self.modify(*file).data;
+                let end = offset + bytes.len();
                 data.resize(end.max(data.len()), 0);
                 data[*offset..end].copy_from_slice(bytes);
             }

@@ -26,9 +26,13 @@ fn call(rng: &mut Rng, root: &Fd, open: &mut Fd) -> (&'static str, Result<String
     fn describe<T: std::fmt::Debug>(name: &'static str, result: Result<T>) -> (&'static str, Result<String>) {
         (name, result.map(|value| format!("{value:?}")))
     }
-    let (path, from, to) = (rng.pick(&PATHS), rng.pick(&PATHS[..7]), rng.pick(&PATHS[..7]));
+    let path = rng.pick(&PATHS);
+    let from = rng.pick(&PATHS[..7]);
+    let to = rng.pick(&PATHS[..7]);
     let (fd, at) = if rng.chance(50) { (root.clone(), path) } else { (open.clone(), EMPTY_PATH) };
-    let (name, offset, size) = (rng.pick(&["user.a", "user.b"]), rng.below(40), rng.within(1, 20));
+    let name = rng.pick(&["user.a", "user.b"]);
+    let offset = rng.below(40);
+    let size = rng.within(1, 20);
     let bytes = vec![rng.next() as u8; size as usize];
     let mut buffer = [0; 16];
     match rng.below(20) {
@@ -113,7 +117,8 @@ fn random_system_calls_have_the_results_of_a_real_file_system() {
 
 #[test]
 fn a_power_cut_keeps_what_was_synced_and_a_prefix_of_the_names() {
-    let (mut names, mut contents) = (BTreeSet::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
+    let mut contents = BTreeSet::new();
     for seed in 0..100 {
         let disk = Disk::default();
         let open = |name: &[u8]| disk.mount().open(name, NEW, Mode::RWXU).unwrap();

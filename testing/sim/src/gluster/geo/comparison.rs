@@ -51,7 +51,8 @@ async fn describe(volume: &FileSystem, inode: &Arc<Inode>, mode: u32) -> Result<
 }
 
 async fn names(volume: &FileSystem, directory: &Arc<Inode>) -> Result<Vec<(Vec<u8>, Gfid)>, Errno> {
-    let (listing, mut names) = (volume.open_dir(Arc::clone(directory))?, Vec::new());
+    let listing = volume.open_dir(Arc::clone(directory))?;
+    let mut names = Vec::new();
     loop {
         let from = names.len() as u64;
         let take = |_, entry: &gluster_client::DirEntry| {
@@ -67,7 +68,8 @@ async fn names(volume: &FileSystem, directory: &Arc<Inode>) -> Result<Vec<(Vec<u
 
 /// Shards are listed as files. Each volume keeps its markers of removed files for itself.
 pub async fn tree(volume: &FileSystem) -> Result<Tree, Errno> {
-    let (caller, mut tree) = (&Caller::default(), Tree::new());
+    let caller = &Caller::default();
+    let mut tree = Tree::new();
     let mut waiting = vec![(String::new(), volume.root(caller).await?)];
     while let Some((path, directory)) = waiting.pop() {
         for (name, _) in

@@ -120,7 +120,8 @@ fn with_resources(
 /// `[NODE:] DEVICE[,DEVICE…] …`: a level for each word. Levels without a target are meant for every node.
 pub(super) fn topology(words: &[Word]) -> Result<Element, Diagnostic> {
     let mut topology = Element::new("fencing-topology");
-    let (mut target, mut index) = (Element::new("fencing-level"), 0);
+    let mut target = Element::new("fencing-level");
+    let mut index = 0;
     for word in words {
         let level = Element::new("fencing-level");
         (target, index) = match word.text.split_once(':') {

@@ -71,7 +71,8 @@ fn condition<'a>(
         if joint.is("or") {
             rule.set("boolean-op", "or");
         }
-        (previous, words) = (joint, rest);
+        previous = joint;
+        words = rest;
     }
 }
 

@@ -22,7 +22,8 @@ impl Cluster {
             self.last_join = now;
         }
         self.quorate_since = is_quorate.then(|| self.quorate_since.unwrap_or(now));
-        (self.ring, self.members) = (ring, members.into_iter().collect());
+        self.ring = ring;
+        self.members = members.into_iter().collect();
     }
 
     pub(super) fn ring(&self) -> u64 {

@@ -129,7 +129,8 @@ impl Fencing {
 
     /// Records a new member. In this node's own join, all members are new to it.
     pub(super) fn add(&mut self, node: NodeId, is_own_join: bool, now: Time) {
-        (self.last_join, self.must_ask) = (now.monotonic, true);
+        self.last_join = now.monotonic;
+        self.must_ask = true;
         self.left.remove(&node);
         if is_own_join {
             self.started_s = now.wall_s;
@@ -299,7 +300,8 @@ impl Fencing {
             // Two agents may need the same power switch.
             let may_start = !is_busy || self.options.enable_concurrent_fencing;
             if actor == self.options.me && may_start && step.now.monotonic >= earliest {
-                (failure.attempt, is_busy) = (Attempt::Running, true);
+                failure.attempt = Attempt::Running;
+                is_busy = true;
                 step.actions.push(Action::Fence { node: *node, failed_at_s: failure.at.wall_s });
             }
         }

@@ -145,7 +145,8 @@ impl LockspaceGroup {
             self.multicast(Body::PlocksDone { change: self.report(&change, false), messages }, step);
         }
         self.started_count = self.started_count.wrapping_add(1).max(1);
-        (self.started, self.is_cut_off) = (Some(change), false);
+        self.started = Some(change);
+        self.is_cut_off = false;
         self.failed.clear();
     }
 
@@ -264,7 +265,8 @@ impl LockspaceGroup {
             }
         };
         if let Some(started) = &self.started {
-            (status.changes, status.last_change) = (started.sequence().into(), difference(started));
+            status.changes = started.sequence().into();
+            status.last_change = difference(started);
         }
         status.pending =
             self.changes.oldest().zip(self.changes.latest()).map(|(oldest, latest)| PendingChange {

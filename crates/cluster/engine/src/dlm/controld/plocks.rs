@@ -93,7 +93,8 @@ impl Plocks {
     /// again after the death of the first source.
     pub(super) fn begin_transfer(&mut self, source: Option<NodeId>, has_joined: bool) {
         if matches!(self.transfer, Transfer::NotBegun | Transfer::Receiving { .. }) {
-            (self.table, self.saved) = (PlockTable::default(), Vec::new());
+            self.table = PlockTable::default();
+            self.saved = Vec::new();
             self.transfer = match source {
                 None => Transfer::Complete,
                 Some(source) if has_joined => Transfer::Receiving { source, messages: 0 },

@@ -32,7 +32,8 @@ impl Lockspace {
         }
         self.forget_answered_requests();
         let was_idle = std::mem::take(&mut self.idle);
-        let (me, members) = (self.me, &self.members);
+        let me = self.me;
+        let members = &self.members;
         let used: BTreeSet<_> = self.locks.values().map(|lkb| &lkb.name).collect();
         self.rsbs.retain(|name, rsb| {
             let hash = name_hash(name);
@@ -134,7 +135,8 @@ impl Lockspace {
     pub(super) fn confirm_master(&mut self, number: u32, master: NodeId, out: &mut Vec<Effect>) {
         let Some(rsb) = self.rsbs.get_mut(&self.locks[&number].name) else { return };
         let Master::LookupPending { first, others } = &mut rsb.master else { return };
-        let (first, others) = (*first, std::mem::take(others));
+        let first = *first;
+        let others = std::mem::take(others);
         rsb.master = Master::At(master);
         let is_first_due = master == self.me;
         for waiting in is_first_due.then_some(first).into_iter().chain(others) {
@@ -185,7 +187,8 @@ mod tests {
 
     #[test]
     fn a_burst_of_short_lived_locks_leaves_few_resources() {
-        let (mut lockspace, out) = (Lockspace::new(1, vec![1]), &mut Vec::new());
+        let mut lockspace = Lockspace::new(1, vec![1]);
+        let out = &mut Vec::new();
         let held = lockspace.request(b"held", Mode::Ex, Flags::default(), false, 0, out).unwrap();
         for name in 0..3 * SURPLUS_MIN {
             let lock =

@@ -33,7 +33,8 @@ impl Lockspace {
         operation: impl FnOnce(&mut LockQueues, LockId, &mut Vec<Callback>) -> LockResult,
         out: &mut Vec<Effect>,
     ) {
-        let (id, mut callbacks) = ((self.me, number), Vec::new());
+        let id = (self.me, number);
+        let mut callbacks = Vec::new();
         let result = operation(self.queues_mut(number), id, &mut callbacks);
         self.complete(number, result, out);
         self.send_callbacks(callbacks, out);
@@ -51,16 +52,20 @@ impl Lockspace {
         let number = self.next_lock_id();
         let rsb = self.rsbs.get_mut(name).filter(|rsb| rsb.is_at(self.me));
         let (Some(rsb), Some(mode)) = (rsb, mode(lock.requested.get())) else {
-            let (remote_id, result) = (lock.id, NOT_THE_MASTER.into());
+            let remote_id = lock.id;
+            let result = NOT_THE_MASTER.into();
             let lock = LockState { node: (from as i32).into(), remote_id, result, ..LockState::default() };
             let message = Message { kind, lock, extra: Vec::new() };
             return out.push(Effect::Send { to: from, message });
         };
-        let (flags, mut callbacks) = (Flags(lock.flags.get()), Vec::new());
+        let flags = Flags(lock.flags.get());
+        let mut callbacks = Vec::new();
         let id = (from, number);
         let outcome = rsb.queues.request(id, mode, flags, lock.asts.get() & 2 != 0, &mut callbacks);
-        let (remote_id, pid) = (lock.id.get(), lock.pid.get());
-        let (has_lvb, external_flags) = (flags.has(Flags::VALBLK), lock.internal_flags.get() & 0xffff);
+        let remote_id = lock.id.get();
+        let pid = lock.pid.get();
+        let has_lvb = flags.has(Flags::VALBLK);
+        let external_flags = lock.internal_flags.get() & 0xffff;
         let lkb = Lkb { remote_id, pid, has_lvb, external_flags, ..Lkb::new(name, from) };
         let refused = Lock::new(id, mode, flags, false);
         let state = rsb.queues.lock(id).unwrap_or(&refused);
@@ -82,7 +87,8 @@ impl Lockspace {
         lkb.external_flags = lock.internal_flags.get() & 0xffff;
         let lkb = lkb.clone();
         let Some(before) = self.queues_mut(number).lock(id).cloned() else { return };
-        let (flags, mut callbacks) = (Flags(lock.flags.get()), Vec::new());
+        let flags = Flags(lock.flags.get());
+        let mut callbacks = Vec::new();
         let lvb = extra[..].try_into().unwrap_or(before.lvb);
         let resource = self.queues_mut(number);
         let (reply, result) = match kind {

@@ -26,7 +26,8 @@ impl Lockspace {
         out: &mut Vec<Effect>,
     ) {
         let lkb = self.locks.get_mut(&number).expect("the lock exists");
-        (lkb.awaiting_reply, lkb.master) = (Some(kind), to);
+        lkb.awaiting_reply = Some(kind);
+        lkb.master = to;
         let lock = lkb.process_copy.as_ref().expect("the lock has a remote master");
         let is_new = matches!(kind, MessageKind::Lookup | MessageKind::Request);
         let has_lvb = lkb.has_lvb && kind != MessageKind::Cancel;
@@ -80,7 +81,8 @@ impl Lockspace {
         };
         match outcome {
             LockResult::Granted | LockResult::Queued if kind != MessageKind::CancelReply => {
-                (lkb.remote_id, process_copy.granted) = (lock.id.get(), mode(lock.granted.get()));
+                lkb.remote_id = lock.id.get();
+                process_copy.granted = mode(lock.granted.get());
                 process_copy.requested = mode(lock.requested.get());
                 process_copy.lvb = extra[..].try_into().unwrap_or(process_copy.lvb);
                 process_copy.lvb_sequence = lock.lvb_sequence.get();

@@ -313,7 +313,9 @@ impl Lockspace {
             (Some(PendingRcom::Names { node, .. }), RcomBody::NamesReply { names, is_last }) => {
                 let after = names.last().cloned();
                 self.record_masters(node, names);
-                if let Some(after) = after.filter(|_| !is_last) {
+                if let Some(after) = after
+                    && !is_last
+                {
                     self.request_names(node, after, out);
                 }
             }
@@ -327,7 +329,8 @@ impl Lockspace {
             }
             (Some(PendingRcom::Lock(number)), RcomBody::LockReply(record, _)) => {
                 if let Some(lkb) = self.locks.get_mut(&number) {
-                    (lkb.master, lkb.remote_id) = (from, record.remote_id.get());
+                    lkb.master = from;
+                    lkb.remote_id = record.remote_id.get();
                 }
             }
             _ => {}
@@ -424,7 +427,8 @@ impl Lockspace {
                 matches!(message.kind, MessageKind::Lookup | MessageKind::LookupReply | MessageKind::Remove);
             members.contains(from) && !new_peers.contains(from) && !is_directory
         });
-        let (mut names, mut ended) = (BTreeMap::<Vec<u8>, Vec<u32>>::new(), Vec::new());
+        let mut names = BTreeMap::<Vec<u8>, Vec<u32>>::new();
+        let mut ended = Vec::new();
         let masterless =
             self.locks.iter_mut().filter(|(_, lkb)| lkb.remote_id != 0 && !members.contains(&lkb.master));
         for (number, lkb) in masterless {
@@ -584,7 +588,8 @@ impl Lockspace {
             self.locks.iter().filter(|(_, lkb)| lkb.needs_resend).map(|(number, _)| *number).collect();
         for number in lost {
             let lkb = self.locks.get_mut(&number).expect("just found");
-            (lkb.needs_resend, lkb.awaiting_reply) = (false, None);
+            lkb.needs_resend = false;
+            lkb.awaiting_reply = None;
             self.send_to_master(number, out);
         }
         for (number, mode, flags, value) in recovering.conversions {

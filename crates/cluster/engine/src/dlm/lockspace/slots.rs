@@ -43,7 +43,8 @@ impl Slots {
     /// Takes this node's slot from the assigning node's table, if the table has an entry for it.
     pub(super) fn accept_assignment(&mut self, me: NodeId, generation: u32, all: &[(NodeId, u16)]) {
         if let Some((_, slot)) = all.iter().find(|(node, _)| *node == me) {
-            (self.own, self.generation) = (*slot, generation);
+            self.own = *slot;
+            self.generation = generation;
             self.assigned = all.to_vec();
         }
     }

@@ -18,7 +18,9 @@ pub(super) struct Probe {
 /// this node's hash values on either side of the member's first.
 pub(super) fn probes(members: &[NodeId], me: NodeId, node: NodeId) -> impl Iterator<Item = Probe> {
     let place = |node: NodeId| members.partition_point(|other| *other < node);
-    let (count, own, theirs) = (members.len(), place(me), place(node));
+    let count = members.len();
+    let own = place(me);
+    let theirs = place(node);
     let refused = [own].into_iter().chain((own < theirs).then_some(own + count));
     (0..count).map(move |round| theirs + round * count).chain(refused).map(move |value| Probe {
         name: name_with_hash((value as u32) << 16, me),

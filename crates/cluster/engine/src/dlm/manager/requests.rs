@@ -71,7 +71,8 @@ impl LockspaceEntry {
                     out.push(Effect::Completion(number, LockResult::Granted));
                     return Ok(());
                 }
-                let (mut effects, at) = (Vec::new(), out.len());
+                let mut effects = Vec::new();
+                let at = out.len();
                 let number = self.lockspace.request(&name, mode, flags, wants_bast, pid, &mut effects)?;
                 client_state.locks.insert(lock, number);
                 self.owners.insert(number, (client, lock));

@@ -40,8 +40,8 @@ impl ClusterInfo {
         let me = patiently(|| ProcessGroup::connect(b"")?.own_node())?;
         let addresses = patiently(|| Cfg::connect()?.addresses(me))?;
         let cmap = patiently(Cmap::connect)?;
-        let (number, text) =
-            (|key: &str| patiently(|| cmap.number(key)), |key: &str| patiently(|| cmap.text(key)));
+        let number = |key: &str| patiently(|| cmap.number(key));
+        let text = |key: &str| patiently(|| cmap.text(key));
         settings.check_transport(text("totem.rrp_mode")?.as_deref())?;
         let ids =
             (0..MEMBERS_MAX).map_while(|index| number(&format!("nodelist.node.{index}.nodeid")).transpose());

@@ -17,7 +17,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 impl Node {
     /// The event for a heartbeat, which may have to be ignored, or to wait for a trial connection.
     pub(in crate::node) fn screen(&self, state: &mut State, heartbeat: Heartbeat) -> Event {
-        let (from, has_written) = (heartbeat.from, heartbeat.has_written());
+        let from = heartbeat.from;
+        let has_written = heartbeat.has_written();
         let node = from.node;
         // This node would become the coordinator of a working cluster, and then be fenced if it reaches no member.
         let would_lead = has_written && self.id < node && state.write_lease == WriteLease::default();
@@ -56,11 +57,10 @@ impl Node {
             }
             self.clear_applicants(|node| probed.contains(&node) && !failed.contains_key(&node));
             let mut state = self.state();
-            let (members, rule) = (state.member_ids(), state.backend.rule().clone());
-            let (has_witness, is_builtin) = (
-                state.backend.has_witness(now()) || state.has_idle_quorum_disk(),
-                state.backend.builtin().is_some(),
-            );
+            let members = state.member_ids();
+            let rule = state.backend.rule().clone();
+            let has_witness = state.backend.has_witness(now()) || state.has_idle_quorum_disk();
+            let is_builtin = state.backend.builtin().is_some();
             state.exclusions.fenced.retain(|node| !members.contains(node) || failed.contains_key(node));
             let coordinator = state.backend.view().id.coordinator.node;
             let is_neglecting = coordinator != self.id && probed.contains(&coordinator) && failed.is_empty();
@@ -129,7 +129,8 @@ impl Node {
     /// The nodes that run but are no members, and those to which this one lacks a connection that resource management needs.
     fn nodes_to_probe(&self) -> BTreeSet<NodeId> {
         let state = self.state();
-        let (view, mut nodes) = (state.backend.view().clone(), state.exclusions.ignored.clone());
+        let view = state.backend.view().clone();
+        let mut nodes = state.exclusions.ignored.clone();
         nodes.extend(state.exclusions.is_withdrawn.then_some(self.id));
         nodes.extend(state.exclusions.applicants.keys());
         let is_outside =

@@ -41,7 +41,9 @@ impl<'a> Attempts<'a> {
 
     /// Makes one attempt.
     pub fn make(&mut self, devices: &Devices) -> Result<(), FencingError> {
-        let (fencer, request, victim) = (self.fencer, self.request, self.victim);
+        let fencer = self.fencer;
+        let request = self.request;
+        let victim = self.victim;
         let node = &fencer.node;
         let mut event = Event {
             id: self.event_ids[self.count.min(1)],
@@ -152,7 +154,8 @@ impl Fencer {
             true
         };
         sleep(Duration::from_millis(request.delay_ms.unwrap_or_default()));
-        let (mut attempts, devices) = (Attempts::new(self, &request, victim, &sleep), self.devices());
+        let mut attempts = Attempts::new(self, &request, victim, &sleep);
+        let devices = self.devices();
         let mut result = attempts.make(&devices);
         for _ in 1..self.node.members().iter().filter(|member| member.node != victim.node).count() {
             if matches!(result, Err(FencingError::Failed { .. })) {
@@ -231,7 +234,8 @@ impl Fencer {
             let lost = state.to_fence.keys().map(|member| member.node).find(|node| Some(*node) == id);
             state.unfenced.extend(lost);
         }
-        let (target, delegate) = (event.target.clone(), event.delegate.clone());
+        let target = event.target.clone();
+        let delegate = event.delegate.clone();
         state.fencing.history.merge(event);
         let Some(victim) = fenced else { return };
         tracing::info!(node = target, by = delegate, "fenced");

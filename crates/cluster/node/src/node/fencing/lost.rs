@@ -56,7 +56,8 @@ impl Fencer {
             drop(state);
             running.retain(|thread| !thread.is_finished());
             for member in new {
-                let (fencer, shutdown) = (Arc::clone(self), shutdown.clone());
+                let fencer = Arc::clone(self);
+                let shutdown = shutdown.clone();
                 running.push(threads::spawn_joinable("fencing", move || {
                     let (fencer, node, shutdown) = (&*fencer, &*fencer.node, &shutdown);
                     let name = node.state().name_of(member.node);
@@ -110,7 +111,9 @@ impl Loss<'_> {
     /// Retries until the node is fenced or has rejoined. Retries can succeed because a fence device may be added or
     /// repaired, and maintenance mode may end.
     fn fence(mut self) {
-        let (node, member, shutdown) = (self.node, self.member, self.shutdown);
+        let node = self.node;
+        let member = self.member;
+        let shutdown = self.shutdown;
         if !node.can_fence(&self.name) && node.state().backend.waits_for_fencing() {
             tracing::warn!(
                 node = self.name,
@@ -176,7 +179,8 @@ impl Loss<'_> {
 
     /// How long this partition lets the other one shoot first. Two that fence each other at once would both die.
     fn handicap(&self) -> Duration {
-        let (node, has_delays) = (self.node, self.fencer.devices().has_delays());
+        let node = self.node;
+        let has_delays = self.fencer.devices().has_delays();
         let by_node = self.fencer.priorities.lock().clone();
         let state = node.state();
         let has_majority = state.backend.view().members.len() * 2 > state.settings.nodes.len();

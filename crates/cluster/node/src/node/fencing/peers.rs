@@ -105,7 +105,8 @@ impl Node {
         let own = state.backend.me();
         let resets_after = state.fencing.promises.of(own);
         let message = FencerMessage { from: (own.node, own.incarnation), request, resets_after };
-        let (addresses, channels) = (state.links.addresses_of(peer.node), Arc::clone(&self.channels));
+        let addresses = state.links.addresses_of(peer.node);
+        let channels = Arc::clone(&self.channels);
         drop(state);
         let (answer, answered) = channel();
         threads::spawn(move || {

@@ -37,7 +37,8 @@ impl Node {
     pub fn report_to_sbd(self: &Arc<Self>, is_stopping: impl Fn() -> bool, shutdown: &Shutdown) {
         // Corosync's votes are no leases, so they do not say when a lost node has noticed its loss.
         let Some(me) = self.state().backend.builtin().map(|own| own.me()) else { return };
-        let (mut is_announcing, mut is_urgent) = (false, false);
+        let mut is_announcing = false;
+        let mut is_urgent = false;
         while !shutdown.is_set() {
             let is_stopping = is_stopping();
             let (report, may_promise) = self.state().health(is_stopping);
@@ -51,14 +52,16 @@ impl Node {
             timeout.into_iter().for_each(|timeout| promises.insert(me, timeout));
             promises.retain(|member| state.is_member_or_lost(member));
             if promises.of(me).is_some() && !std::mem::replace(&mut is_announcing, true) {
-                let (node, shutdown) = (Arc::clone(self), shutdown.clone());
+                let node = Arc::clone(self);
+                let shutdown = shutdown.clone();
                 // A hung peer can block it for longer than the watchdog waits, so it is not awaited.
                 threads::spawn(move || node.announce_promise(&shutdown));
             }
             // A watcher that stops answering has left its watchdog armed, so its slot still counts.
             let slot = state.fencing.slots.entry(me.node).or_default();
             status.iter().for_each(|status| *slot = SbdSlot::of(status));
-            (state.fencing.promises, state.fencing.sbd) = (promises, status);
+            state.fencing.promises = promises;
+            state.fencing.sbd = status;
             drop(state);
             threads::sleep(self.heartbeat_interval().min(INTERVAL_MAX));
         }
@@ -66,11 +69,15 @@ impl Node {
 
     /// Every message between fencers carries the sender's promise. This one is known to all releases, and has no effect.
     fn announce_promise(&self, shutdown: &Shutdown) {
-        let (mut informed, mut members) = (BTreeSet::new(), Vec::new());
-        let (mut pause, mut due) = (INTERVAL_MAX, now());
+        let mut informed = BTreeSet::new();
+        let mut members = Vec::new();
+        let mut pause = INTERVAL_MAX;
+        let mut due = now();
         while !shutdown.is_set() {
             if members != self.members() {
-                (members, pause, due) = (self.members(), INTERVAL_MAX, now());
+                members = self.members();
+                pause = INTERVAL_MAX;
+                due = now();
                 informed.retain(|member| members.contains(member));
             }
             if now() >= due {
@@ -85,7 +92,8 @@ impl Node {
                         self.state().fencing.promises.insert(peer, timeout);
                     }
                 }
-                (due, pause) = (now() + pause, (pause * 2).min(ANNOUNCEMENT_PAUSE_MAX));
+                due = now() + pause;
+                pause = (pause * 2).min(ANNOUNCEMENT_PAUSE_MAX);
             }
             threads::sleep(INTERVAL_MAX / 4);
         }
@@ -108,7 +116,9 @@ impl Fencer {
 impl State {
     /// The report, and whether it follows a write lease that another partition could take over.
     fn health(&self, is_stopping: bool) -> (Report, bool) {
-        let (me, own_name, now) = (self.backend.me(), self.name_of(self.id()), now());
+        let me = self.backend.me();
+        let own_name = self.name_of(self.id());
+        let now = now();
         let lease = self.granted_lease();
         let has_had_quorum = lease != WriteLease::default();
         // When the whole cluster stops, the slowest node is the one that loses quorum.
@@ -138,7 +148,8 @@ impl State {
 
     /// Raises what keeps SBD from fencing as the configuration expects.
     pub(in crate::node) fn check_sbd(&self, subject: &mut Subject) {
-        let (devices, status) = (&self.fencing.devices, self.fencing.sbd.as_ref());
+        let devices = &self.fencing.devices;
+        let status = self.fencing.sbd.as_ref();
         for (item, why) in status.iter().flat_map(|status| &status.problems) {
             subject.raise_for(&condition::CLUSTER_SBD_DEGRADED, item, why.clone());
         }

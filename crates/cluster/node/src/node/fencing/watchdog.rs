@@ -133,10 +133,13 @@ impl Fencer {
         }
         let name = self.node.state().name_of(victim.node);
         tracing::info!(node = name, "waiting {} s for the node's watchdog", wait.as_secs());
-        let (mut tenure, mut progressed_at) = (Tenure::default(), now());
+        let mut tenure = Tenure::default();
+        let mut progressed_at = now();
         while proceeds_after(POLL_INTERVAL) {
-            let (state, now) = (self.node.state(), now());
-            let (view, lease) = (state.backend.view(), state.granted_lease());
+            let state = self.node.state();
+            let now = now();
+            let view = state.backend.view();
+            let lease = state.granted_lease();
             let member = view.members.iter().find(|member| member.node == victim.node);
             if member.is_some_and(|member| *member != victim) {
                 // It has booted again: its watcher does not let a second daemon run.
@@ -173,8 +176,8 @@ mod tests {
             [(30, 30, false), (0, 10, false), (5, 6, false), (3, 10, true)]
         {
             let timeout = Duration::from_secs(configured_s);
-            let (device, own) =
-                (WatchdogDevice { id: String::new(), timeout, hosts: [].into() }, Duration::from_secs(5));
+            let device = WatchdogDevice { id: String::new(), timeout, hosts: [].into() };
+            let own = Duration::from_secs(5);
             assert_eq!((device.wait(own).as_secs(), device.is_shorter_than(own)), (wait_s, is_shorter));
         }
     }

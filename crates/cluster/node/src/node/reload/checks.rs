@@ -68,7 +68,9 @@ pub(super) fn check_members(
     links: &LinkTable,
     key: Key,
 ) -> Result<(), Obstacle> {
-    let (old, absences, now) = (Arc::clone(&state.settings), state.absences.states(), now());
+    let old = Arc::clone(&state.settings);
+    let absences = state.absences.states();
+    let now = now();
     let has_lease = state.write_lease.until > now;
     for cluster_conf::Node { id, name, .. } in &old.nodes {
         let stays = name_in(&new.settings, *id) == Some(name);

@@ -179,7 +179,8 @@ impl Term<'_> {
             for ((resource, _), node) in
                 active.flat_map(|instance| absent.iter().map(move |node| (instance, node)))
             {
-                let (resource, node) = (resource.clone(), node.clone());
+                let resource = resource.clone();
+                let node = node.clone();
                 follower.send(&CoordinatorMessage::PeerChanged { resource, node, is_up: false });
             }
         }

@@ -25,8 +25,12 @@ impl Coordinator {
     pub(super) fn connect(&self, membership: &MembershipStatus, inbox: &Sender<Event>, is_over: &Shutdown) {
         let view = wire_view_id(membership.view);
         for name in membership.members.keys() {
-            let (name, node, channels) = (name.clone(), Arc::clone(&self.node), Arc::clone(&self.channels));
-            let (resources, inbox, is_over) = (Arc::clone(&self.resources), inbox.clone(), is_over.clone());
+            let name = name.clone();
+            let node = Arc::clone(&self.node);
+            let channels = Arc::clone(&self.channels);
+            let resources = Arc::clone(&self.resources);
+            let inbox = inbox.clone();
+            let is_over = is_over.clone();
             threads::spawn(move || {
                 let mut was_unreadable = false;
                 for attempt in (0_usize..).take_while(|_| !is_over.is_set()) {
@@ -53,7 +57,9 @@ impl Coordinator {
                 }
             });
         }
-        let (node, inbox, is_over) = (Arc::clone(&self.node), inbox.clone(), is_over.clone());
+        let node = Arc::clone(&self.node);
+        let inbox = inbox.clone();
+        let is_over = is_over.clone();
         let mut before = membership.clone();
         threads::spawn(move || {
             while !is_over.is_set() {
@@ -92,7 +98,8 @@ fn follow_local(
     view: WireViewId,
     inbox: &Sender<Event>,
 ) -> io::Result<()> {
-    let ([own, theirs], resources) = (channels.local()?, Arc::clone(resources));
+    let [own, theirs] = channels.local()?;
+    let resources = Arc::clone(resources);
     threads::spawn(move || drop(resources.obey(view, theirs)));
     follow(name, own, inbox)
 }

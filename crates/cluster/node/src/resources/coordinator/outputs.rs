@@ -33,8 +33,9 @@ impl Term<'_> {
 
     /// Starts to fence a member. The membership protocol then notices that it is gone.
     pub(super) fn fence(&self, name: &str, action: &'static str, delay: Duration) {
-        let (fencer, name, inbox) =
-            (Arc::clone(&self.coordinator.fencer), name.to_owned(), self.inbox.clone());
+        let fencer = Arc::clone(&self.coordinator.fencer);
+        let name = name.to_owned();
+        let inbox = self.inbox.clone();
         threads::spawn(move || {
             if let Err(why) = fencer.fence_member(&name, action, delay) {
                 tracing::error!(

@@ -86,7 +86,8 @@ impl State {
 
     /// For `crm_resource --fail`.
     pub(super) fn alert_of_failure(&self, node: &str, resource: &str) {
-        let (action, exit_code) = ("asyncmon".to_owned(), exit_code::GENERIC);
+        let action = "asyncmon".to_owned();
+        let exit_code = exit_code::GENERIC;
         let record = OperationRecord { action, exit_code, ..OperationRecord::default() };
         self.alert(&Event::Resource { node, resource, record: &record });
     }
@@ -96,7 +97,8 @@ impl State {
         let configuration = self.cib.configuration();
         let is_wanted = configuration.alerts.iter().any(|alert| alert.selection.attributes.is_some());
         let current = configuration.node(node.own_name()).filter(|_| is_wanted).map(|own| {
-            let (report, attributes) = (self.executor.report(), self.executor.attributes());
+            let report = self.executor.report();
+            let attributes = self.executor.attributes();
             member_status(configuration, own, &report, &attributes, self.is_evacuating).attributes
         });
         if let Some((old, new)) = self.alerts.attributes.as_ref().zip(current.as_ref()) {

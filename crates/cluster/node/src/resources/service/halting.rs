@@ -50,7 +50,8 @@ impl ResourceService {
 
     fn recover_from_eviction(self: &Arc<Self>, evictions: u64) {
         let mut state = self.state();
-        (state.is_stale, state.is_evicted) = (true, true);
+        state.is_stale = true;
+        state.is_evicted = true;
         drop(state);
         self.dlm.abandon();
         self.await_current_cib();
@@ -94,7 +95,8 @@ impl ResourceService {
             && options.is_fencing_enabled
             && !options.is_in_maintenance
             && self.node.write_lease_deadline_ns().is_some();
-        let (fencer, name) = (Arc::clone(&self.fencer), self.node.own_name().to_owned());
+        let fencer = Arc::clone(&self.fencer);
+        let name = self.node.own_name().to_owned();
         let fence = move || {
             if let Err(why) = fencer.fence_now(&name) {
                 tracing::error!(
@@ -159,9 +161,11 @@ impl ResourceService {
         kept: BTreeSet<String>,
     ) {
         let own_name = self.node.own_name();
-        let (mut notified, mut given_up) = (BTreeSet::<String>::new(), BTreeSet::new());
+        let mut notified = BTreeSet::<String>::new();
+        let mut given_up = BTreeSet::new();
         let mut state = self.state();
-        (state.is_halting, state.halts) = (true, state.halts + 1);
+        state.is_halting = true;
+        state.halts += 1;
         let mut halt = Halt::new(own_name, state.halts, extent, kept.clone());
         while !notified.is_empty() || still_applies(&self.node.membership()) {
             let is_due = |id: &&str| {
@@ -227,8 +231,8 @@ impl State {
         let is_mirror =
             |own: &&Primitive| own.agent.name == "drbd" && own.agent.provider.as_deref() == Some("lockstep");
         let is_demoted = |own: &Instance| own.condition == Condition::Good && own.at_most() < Level::Promoted;
-        let (report, mut mirrors) =
-            (self.executor.report(), self.cib.configuration().primitives().filter(is_mirror));
+        let report = self.executor.report();
+        let mut mirrors = self.cib.configuration().primitives().filter(is_mirror);
         mirrors.all(|mirror| given_up.contains(&mirror.id) || report.get(&mirror.id).is_some_and(is_demoted))
     }
 }

@@ -79,8 +79,10 @@ impl ResourceService {
 }
 
 fn log(call: &Call, outcome: &Outcome, completion: Completion) {
-    let (resource, what): (&str, &str) = (&call.resource, &call.action);
-    let (status, said) = (outcome.exit_code, &outcome.reason);
+    let resource: &str = &call.resource;
+    let what: &str = &call.action;
+    let status = outcome.exit_code;
+    let said = &outcome.reason;
     match completion {
         Completion::Failed if !call.interval.is_zero() => tracing::error!(
             resource,

@@ -138,9 +138,11 @@ impl ResourceService {
 
     /// Asks the coordinator to move everything away, and waits while it does. Returns true as soon as `is_enough`.
     pub(super) fn await_evacuation(&self, mut is_enough: impl FnMut(&mut State) -> bool) -> bool {
-        let (began, mut last_lease) = (Instant::now(), Instant::now());
+        let began = Instant::now();
+        let mut last_lease = Instant::now();
         let mut state = self.state();
-        (state.is_evacuating, state.is_leaving) = (true, true);
+        state.is_evacuating = true;
+        state.is_leaving = true;
         state.alert_of_attributes(&self.node);
         state.queue_report();
         self.changed.notify_all();
@@ -193,7 +195,8 @@ impl ResourceService {
 
     /// Unmounts, and waits for as long as a mount is busy. False if the node has lost its write lease instead.
     fn release(&self, users: Users) -> bool {
-        let (began, mut last_lease) = (Instant::now(), Instant::now());
+        let began = Instant::now();
+        let mut last_lease = Instant::now();
         loop {
             let dependents = self.dependents();
             self.unmounter.lock().advance(&dependents);

@@ -87,7 +87,9 @@ impl PolledStatus {
                 .extend(active.map(|(id, _)| primitive_id(id).to_owned()));
         }
         self.own = reports.remove(&self.own_name).unwrap_or_default();
-        (self.others, self.obstacles, self.detached) = (reports, obstacles, detached);
+        self.others = reports;
+        self.obstacles = obstacles;
+        self.detached = detached;
     }
 
     /// The level to show for an instance. If this node has since reached a level that only one node may have, the polled
@@ -226,7 +228,8 @@ impl State {
         own: &Report,
         instances: &[(&str, &Instance)],
     ) -> Subject {
-        let (id, configuration) = (&primitive.id, self.cib.configuration());
+        let id = &primitive.id;
+        let configuration = self.cib.configuration();
         let mut subject = Subject::new(Kind::Resource, id, "stopped");
         subject.set("fence_device", primitive.is_fence_device());
         let mut places: Vec<String> = Vec::new();

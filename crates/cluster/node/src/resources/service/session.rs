@@ -170,7 +170,8 @@ impl ResourceService {
     fn send_outbox(&self, number: u64, mut to: ChannelSender) {
         let mut state = self.state();
         while let Some(session) = state.session.as_mut().filter(|session| session.number == number) {
-            let (received, lockspaces_received) = (session.received, session.lockspaces_received);
+            let received = session.received;
+            let lockspaces_received = session.lockspaces_received;
             let message = match session.outbox.pop_front() {
                 None => {
                     state = self.wait(state, IDLE_TIMEOUT);
@@ -297,7 +298,8 @@ impl ResourceService {
     fn receive_cib(&self, mut state: MutexGuard<'_, State>, number: u64, cib: String) -> bool {
         let Ok(element) = Element::parse(&cib) else { return false };
         self.unshared.note_replacement(&state.cib, &element, self.is_alone());
-        (state.cib, state.is_stale) = (Cib::new(element, &self.node), false);
+        state.cib = Cib::new(element, &self.node);
+        state.is_stale = false;
         state.apply_cib(&self.node, &self.fencer);
         self.saver.submit(cib.clone());
         drop(state);

@@ -13,7 +13,8 @@ const PULL_AHEAD: u32 = 1;
 const DISCONNECT: u32 = 2;
 
 fn options(on_congestion: u32) -> NetOptions {
-    let (protocol, congestion_fill_sectors) = (ReplicationProtocol::A, 64);
+    let protocol = ReplicationProtocol::A;
+    let congestion_fill_sectors = 64;
     NetOptions { protocol, on_congestion, congestion_fill_sectors, ..NetOptions::default() }
 }
 

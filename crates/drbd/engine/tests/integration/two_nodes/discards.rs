@@ -30,7 +30,8 @@ fn large_pair(seed: u64, gib: u64, al_extents: u32) -> Pair {
 }
 
 fn discard(pair: &mut Pair, start: u64, sectors: u64) -> IoRequestId {
-    let (request, op) = (IoRequestId(pair.number()), IoRequest::Discard(SectorRange::new(start, sectors)));
+    let request = IoRequestId(pair.number());
+    let op = IoRequest::Discard(SectorRange::new(start, sectors));
     pair.handle(0, Event::Submit { volume: 0, request, op, payload: None });
     request
 }

@@ -143,7 +143,9 @@ fn dialler() -> Resource {
     let mut engine = Resource::new("r0", Box::new(|bytes| bytes.fill(7)));
     assert!(engine.add_volume(0, 0));
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let (local, peer, options) = (address(1), address(2), NetOptions::default());
+    let local = address(1);
+    let peer = address(2);
+    let options = NetOptions::default();
     let command = AdminCommand::Connect { local, peer, options, connect_params: ConnectParams::default() };
     engine.handle(Instant(0), Event::Admin { ticket: CommandId(1), command }, &mut Vec::new());
     engine
@@ -245,7 +247,8 @@ fn a_tentative_connect_changes_nothing() {
         let before = [0, 1].map(|n| pair.nodes[n].engine.status().devices[0].uuids);
         pair.log.clear();
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let (local, peer) = (address(2), address(1));
+        let local = address(2);
+        let peer = address(1);
         let options = NetOptions { verify_alg: "crc32c".into(), ..NetOptions::default() };
         let params = ConnectParams { tentative: true, ..ConnectParams::default() };
         assert_eq!(

@@ -54,7 +54,8 @@ impl Pair {
 /// the number of injected packets, the number of dropped connections, and the DRBD state at the first
 /// injection.
 fn run(seed: u64) -> (usize, usize, String) {
-    let (mut dropped, mut sent) = (0, 0);
+    let mut dropped = 0;
+    let mut sent = 0;
     let verifies = seed % 20 == 7;
     let mut pair = if verifies { Pair::in_sync(seed) } else { Pair::new(seed) };
     if verifies {
@@ -82,7 +83,8 @@ fn run(seed: u64) -> (usize, usize, String) {
     let initial_state = format!("{} {}", device.connection, device.disk);
     for _ in 0..60 {
         let before = pair.nodes[0].closed;
-        let (data, meta) = (pair.nodes[0].data, pair.nodes[0].meta);
+        let data = pair.nodes[0].data;
+        let meta = pair.nodes[0].meta;
         let socket = if pair.rng.below(3) == 0 { meta } else { data };
         if let (Some(socket), Some((packet, payload))) = (socket, pair.invalid_packet()) {
             let volume = u16::from(pair.rng.below(40) == 0);
@@ -103,7 +105,8 @@ fn run(seed: u64) -> (usize, usize, String) {
 
 #[test]
 fn nothing_that_a_peer_sends_panics() {
-    let (mut sent, mut dropped) = (0, 0);
+    let mut sent = 0;
+    let mut dropped = 0;
     let mut failed = Vec::new();
     let mut states = BTreeSet::new();
     for seed in 0..3_000 {
@@ -161,7 +164,8 @@ fn payloads_of_misplaced_packets_are_released() {
                 packet: packet.clone(),
                 payload: Some(PacketData { payload, len: 4096 }),
             };
-            let (now, mut actions) = (pair.now(), Vec::new());
+            let now = pair.now();
+            let mut actions = Vec::new();
             pair.nodes[0].engine.handle(now, received, &mut actions);
             if !actions.iter().any(|action| matches!(action, Action::Release { payload: p } if *p == payload))
             {

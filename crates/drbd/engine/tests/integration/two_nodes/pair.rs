@@ -130,7 +130,9 @@ impl Pair {
             Node { engine, due: VecDeque::new(), data: None, meta: None, closed: 0, timer: OnceCell::new() }
         };
         let nodes = [node(1), node(2)];
-        let (rng, now, agreed) = (Rng(seed), Instant(0), Agreed::NOTHING);
+        let rng = Rng(seed);
+        let now = Instant(0);
+        let agreed = Agreed::NOTHING;
         let mut pair = Self {
             nodes,
             rng,
@@ -159,7 +161,8 @@ impl Pair {
                 pair.command(n, AdminCommand::Attach { volume, disk: disk(), options });
             }
             let address = |n: usize| SocketAddr::from(([127, 0, 0, 1], n as u16 + 1));
-            let (local, peer) = (address(n), address(1 - n));
+            let local = address(n);
+            let peer = address(1 - n);
             pair.command(
                 n,
                 AdminCommand::Connect {

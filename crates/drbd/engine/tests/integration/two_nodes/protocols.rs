@@ -20,7 +20,8 @@ fn a_flush_waits_for_the_peers_disk_with_every_protocol() {
         pair.hung = Some(1);
         write(&mut pair, 1, 8);
         settle(&mut pair);
-        let (request, op) = (IoRequestId(1), IoRequest::Flush);
+        let request = IoRequestId(1);
+        let op = IoRequest::Flush;
         pair.handle(0, Event::Submit { volume: 0, request, op, payload: None });
         settle(&mut pair);
         assert_eq!(pair.completed.len(), completed_early, "{protocol:?}: {:?}", pair.completed);

@@ -34,7 +34,8 @@ fn confirmations(pair: &Pair) -> usize {
 
 /// Submits a write, and returns whether the peer confirmed an epoch before it completed.
 fn is_confirmed_first(pair: &mut Pair, number: u64) -> bool {
-    let (completed, confirmed) = (pair.completed.len(), confirmations(pair));
+    let completed = pair.completed.len();
+    let confirmed = confirmations(pair);
     write(pair, number, 8);
     pair.until_holds(|pair| pair.completed.len() > completed);
     confirmations(pair) > confirmed

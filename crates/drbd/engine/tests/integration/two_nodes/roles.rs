@@ -70,7 +70,8 @@ fn each_node_is_primary_of_a_volume() {
     const S: Role = Role::Secondary;
     let mut pair = mirrored(true);
     for round in 0..2 {
-        let (first, second) = (round, 1 - round);
+        let first = round;
+        let second = 1 - round;
         assert_eq!((promote(&mut pair, first, 0), promote(&mut pair, second, 1)), (0, 0));
         pair.until_holds(|pair| roles(pair, first) == [(P, S), (S, P)]);
         pair.until_holds(|pair| roles(pair, second) == [(S, P), (P, S)]);

@@ -310,7 +310,8 @@ fn the_handshake_waits_for_socket_check_timeout() {
         let address = |n: usize| std::net::SocketAddr::from(([127, 0, 0, 1], n as u16 + 1));
         let options =
             NetOptions { socket_check_timeout_ds: 10, verify_alg: "crc32c".into(), ..NetOptions::default() };
-        let (local, peer) = (address(n), address(1 - n));
+        let local = address(n);
+        let peer = address(1 - n);
         pair.command(
             n,
             AdminCommand::Connect { local, peer, options, connect_params: ConnectParams::default() },

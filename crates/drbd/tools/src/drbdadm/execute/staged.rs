@@ -39,7 +39,8 @@ impl Executor<'_> {
             print!("[");
         }
         let mut status = 0;
-        let (mut skipped, mut completed) = (Vec::new(), Vec::new());
+        let mut skipped = Vec::new();
+        let mut completed = Vec::new();
         for (name, is_prerequisite, steps) in stages.in_order() {
             if shows_progress && !steps.is_empty() {
                 print!("\n{name:>15}:");

@@ -95,7 +95,8 @@ impl Executor<'_> {
     /// `wait-con-int`: waits for all of this node's connections at once. At a terminal, typing `yes` aborts
     /// the wait.
     pub fn wait_con_int(&mut self, plan: &Plan<'_>, config: &Config) -> Result<u8, u8> {
-        let (node, is_stacked) = (self.node, self.cli.stacked);
+        let node = self.node;
+        let is_stacked = self.cli.stacked;
         let resources = config.resources.iter().filter(|resource| resource.is_stacked(node) == is_stacked);
         let volumes: Vec<_> = resources.flat_map(|resource| plan.all_volumes(resource)).collect();
         for &of in &volumes {
@@ -176,7 +177,8 @@ impl Executor<'_> {
 
     /// `sh-b-pri`: runs the promotion steps, with retries, and returns the exit status.
     pub(super) fn become_primary(&mut self, steps: &[Step<'_>]) -> u8 {
-        let (mut status, began) = (0, Instant::now());
+        let mut status = 0;
+        let began = Instant::now();
         for attempt in 0..PROMOTION_TRIES {
             if attempt > 0 {
                 thread::sleep(PROMOTION_PAUSE);

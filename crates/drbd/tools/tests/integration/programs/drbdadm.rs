@@ -40,7 +40,8 @@ fn up_creates_attaches_connects_and_is_idempotent() {
     assert_eq!((options.ping_int_s, peer.port()), (3, 7789));
 
     // `up` leaves existing objects alone, and `adjust` changes only what differs.
-    let (net_requested, disk_requested) = (options.clone(), disk_options_of(&commands[2]));
+    let net_requested = options.clone();
+    let disk_requested = disk_options_of(&commands[2]);
     let configuration = |net: NetOptions, disk: DiskOptions, path: PathBuf| Configuration {
         name: "r0".into(),
         options: ResourceOptions::default(),

@@ -287,12 +287,14 @@ fn wait_sync_succeeds_only_if_both_disks_are_up_to_date() {
 
 #[test]
 fn wait_sync_waits_for_the_resync_of_added_space() {
-    let (fixture, polls) = (Fixture::new(), AtomicUsize::new(0));
+    let fixture = Fixture::new();
+    let polls = AtomicUsize::new(0);
     let answer = |_: &Command| {
         let mut resource = connected();
         let device = &mut resource.devices[0];
-        (device.connection, device.disk, device.peer_disk) =
-            (C::Connected, DiskState::UpToDate, DiskState::UpToDate);
+        device.connection = C::Connected;
+        device.disk = DiskState::UpToDate;
+        device.peer_disk = DiskState::UpToDate;
         device.counters.out_of_sync_kib = if polls.fetch_add(1, Relaxed) < 4 { 1024 } else { 0 };
         Response::Status(vec![resource])
     };

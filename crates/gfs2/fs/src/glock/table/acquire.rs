@@ -71,7 +71,8 @@ impl GlockTable {
         self.check_demotion(name, granted);
         let is_requested = name.kind == LockKind::Inode && self.demote_requests.contains_key(&name);
         let glock = self.changing(name);
-        (glock.mode, glock.is_changing) = (granted, false);
+        glock.mode = granted;
+        glock.is_changing = false;
         // After a refused conversion the glock must be released, which a new tenure for each retry would prevent.
         glock.tenure = if granted >= Some(wanted) { Tenure::new(now, waited) } else { Tenure::default() };
         if is_requested {
@@ -103,7 +104,8 @@ impl GlockTable {
     /// Keeps a glock that the caller holds until unmount.
     pub(in crate::glock) fn pin(&mut self, name: LockName) {
         let glock = self.changing(name);
-        (glock.is_pinned, glock.is_demote_pending) = (true, false);
+        glock.is_pinned = true;
+        glock.is_demote_pending = false;
         self.check_invariants(name);
     }
 
@@ -122,7 +124,8 @@ impl GlockTable {
     /// the mode is not exclusive, ends the reservation and returns false.
     pub(in crate::glock) fn finish_reserve(&mut self, name: LockName, granted: Option<LockMode>) -> bool {
         let glock = self.changing(name);
-        (glock.mode, glock.tenure) = (granted, Tenure::default());
+        glock.mode = granted;
+        glock.tenure = Tenure::default();
         let is_reserved = granted == Some(LockMode::Exclusive);
         if !is_reserved {
             glock.is_changing = false;
@@ -181,7 +184,9 @@ mod tests {
 
     #[test]
     fn the_glocks_of_inodes_that_were_only_prefetched_expire() {
-        let (mut table, now, mode) = (GlockTable::default(), Instant::now(), LockMode::Shared);
+        let mut table = GlockTable::default();
+        let now = Instant::now();
+        let mode = LockMode::Shared;
         for name in (0..super::super::IDLE_INODES_MAX as u64 + 5).map(LockName::iopen) {
             table.try_hold(name, mode, false);
             table.finish_promote(name, mode, Some(mode), now, Duration::ZERO);
@@ -192,7 +197,9 @@ mod tests {
 
     #[test]
     fn a_refused_conversion_does_not_delay_the_release() {
-        let (mut table, name, now) = (GlockTable::default(), LockName::inode(7), Instant::now());
+        let mut table = GlockTable::default();
+        let name = LockName::inode(7);
+        let now = Instant::now();
         for wanted in [LockMode::Shared, LockMode::Exclusive] {
             assert_eq!(table.try_hold(name, wanted, false), Acquire::Promote);
             table.begin_promote(name);

@@ -88,7 +88,8 @@ impl GlockTable {
                 return true;
             }
             if *name == LockName::FREEZE && target.is_none() && !glock.is_changing && glock.holders == 0 {
-                (glock.is_changing, glock.is_demote_pending) = (true, false);
+                glock.is_changing = true;
+                glock.is_demote_pending = false;
                 plan.must_freeze = true;
                 return false;
             }
@@ -150,7 +151,9 @@ mod tests {
 
     #[test]
     fn a_glock_admits_holders_whenever_its_demotion_waits_for_pages() {
-        let (mut table, name, now) = (GlockTable::default(), LockName::inode(7), Instant::now());
+        let mut table = GlockTable::default();
+        let name = LockName::inode(7);
+        let now = Instant::now();
         let glock = Glock { mode: Some(LockMode::Exclusive), holders: 1, ..Glock::default() };
         table.glocks.insert(name, glock);
         table.add_mapping(7);
@@ -168,7 +171,9 @@ mod tests {
 
     #[test]
     fn another_node_does_not_wait_for_a_backlog_of_idle_inodes() {
-        let (mut table, now, last) = (GlockTable::default(), Instant::now(), 3 * IDLE_INODES_MAX as u64);
+        let mut table = GlockTable::default();
+        let now = Instant::now();
+        let last = 3 * IDLE_INODES_MAX as u64;
         for ino in 1..=last {
             table
                 .glocks

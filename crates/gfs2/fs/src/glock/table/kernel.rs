@@ -143,7 +143,8 @@ impl GlockTable {
         let glock = self.glocks.get_mut(&name)?;
         let is_done = !matches!(glock.page_cache, PageCacheState::Invalidating { has_new_pages: true, .. });
         if is_done {
-            (glock.page_cache, glock.is_demote_pending) = (PageCacheState::Empty, is_requested);
+            glock.page_cache = PageCacheState::Empty;
+            glock.is_demote_pending = is_requested;
         } else {
             glock.page_cache = PageCacheState::Invalidating { has_new_pages: false, is_retry: true };
         }

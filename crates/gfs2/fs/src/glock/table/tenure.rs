@@ -42,7 +42,8 @@ impl Tenure {
     /// Records that another node wants the glock.
     pub fn note_request(&mut self, now: Instant) {
         if self.checked_at.is_none() {
-            (self.checked_at, self.is_used) = (Some(now), Cell::new(false));
+            self.checked_at = Some(now);
+            self.is_used = Cell::new(false);
         }
     }
 

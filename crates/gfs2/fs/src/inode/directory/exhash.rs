@@ -66,7 +66,8 @@ impl Directory<'_, '_> {
             let now = self.tx.now();
             let leaf = self.leaf_mut(addr)?;
             leaf.entries = U16::new(leaf.entries.get().saturating_add_signed(change));
-            (leaf.time_s, leaf.time_ns) = (U64::new(now.s as u64), U32::new(now.ns));
+            leaf.time_s = U64::new(now.s as u64);
+            leaf.time_ns = U32::new(now.ns);
         }
         Ok(())
     }
@@ -95,7 +96,9 @@ impl Directory<'_, '_> {
             if !filter(dirent.hash.get()) {
                 continue;
             }
-            let (inum, kind, read_ahead) = (dirent.inum, dirent.kind.get(), dirent.read_ahead.get());
+            let inum = dirent.inum;
+            let kind = dirent.kind.get();
+            let read_ahead = dirent.read_ahead.get();
             let new = NewEntry { name: entry.name, hash: dirent.hash.get(), inum, kind, read_ahead };
             let into = &mut self.tx.modify(to, BlockKind::Leaf)?[LEAF_BYTES..];
             let at =
@@ -144,7 +147,8 @@ impl Directory<'_, '_> {
         self.copy_entries(&block[LEAF_BYTES..], new, |hash| hash < divider)?;
         directory::clear(&mut self.tx.modify(old, BlockKind::Leaf)?[LEAF_BYTES..]);
         let kept = self.leaf_mut(old)?;
-        (kept.depth, kept.entries) = (U16::new(leaf.depth.get() + 1), U16::ZERO);
+        kept.depth = U16::new(leaf.depth.get() + 1);
+        kept.entries = U16::ZERO;
         self.copy_entries(&block[LEAF_BYTES..], old, |hash| hash >= divider)?;
         self.set_table(start..middle, new)?;
         Ok(true)

@@ -56,7 +56,8 @@ impl Directory<'_, '_> {
     }
 
     fn collect_chain(&mut self, first: u64, from: u64, into: &mut Vec<DirectoryEntry>) -> Attempt<u16> {
-        let (mut addr, mut depth) = (first, None);
+        let mut addr = first;
+        let mut depth = None;
         for _ in 0..CHAIN_MAX {
             let block = self.tx.block(addr, BlockKind::Leaf)?;
             let leaf = Leaf::check(&block).at(addr)?;

@@ -10,7 +10,8 @@ use super::{Node, close_and_fsck};
 use crate::disk::{Disk, Event};
 
 fn two_nodes() -> (Arc<LockManager>, Disk, [Node; 2]) {
-    let (manager, disk) = (LockManager::new(false), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(false);
+    let disk = Disk::image("dlm-fresh");
     let nodes = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     (manager, disk, nodes)
 }
@@ -69,7 +70,8 @@ fn most_creates_need_no_answer_from_the_lock_manager() {
     let has_no_wait = |name: &usize| {
         manager.pause(1);
         std::thread::scope(|scope| {
-            let (creating, begun) = (scope.spawn(|| create(&first, *name)), Instant::now());
+            let creating = scope.spawn(|| create(&first, *name));
+            let begun = Instant::now();
             while !creating.is_finished() && begun.elapsed() < Duration::from_millis(100) {
                 std::thread::sleep(Duration::from_millis(1));
             }

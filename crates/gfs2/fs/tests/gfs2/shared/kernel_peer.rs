@@ -39,7 +39,8 @@ impl Peer {
     }
 
     fn submit(&mut self, name: LockName, mode: Mode, flags: Flags, lvb: Lvb) {
-        let (next, flags) = (self.locks.len() as u64 + 1, flags.union(Flags::VALBLK));
+        let next = self.locks.len() as u64 + 1;
+        let flags = flags.union(Flags::VALBLK);
         let lock = *self.locks.entry(name).or_insert(next);
         let request = if lock == next {
             ClientRequest::Lock { lock, name: name.to_bytes(), mode, flags, wants_bast: true }
@@ -96,7 +97,8 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 fn one_of_each() -> (Arc<LockManager>, Disk, Node, Peer) {
-    let (manager, disk) = (LockManager::new(true), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(true);
+    let disk = Disk::image("dlm-fresh");
     let node = Node::mount(&manager, &disk, 1);
     let peer = Peer::join(&manager, 2);
     (manager, disk, node, peer)
@@ -116,7 +118,8 @@ fn a_mounted_node_admits_a_new_member_through_the_control_lock() {
 
 #[test]
 fn a_mount_waits_until_the_control_lock_lists_no_journal() {
-    let (manager, disk) = (LockManager::new(true), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(true);
+    let disk = Disk::image("dlm-fresh");
     let mut peer = Peer::join(&manager, 1);
     peer.set(MOUNTED, Mode::Pr);
     let node = std::thread::scope(|scope| {
@@ -138,7 +141,8 @@ fn a_mount_replays_the_journal_of_a_last_node_that_is_leaving_after_a_withdraw()
     let last = Node::mount(&LockManager::new(true), &disk, 1);
     last.make(last.root, "synced", FileType::Regular).unwrap();
     last.fs.journal().sync().unwrap();
-    let (manager, disk) = (LockManager::new(true), disk.fork());
+    let manager = LockManager::new(true);
+    let disk = disk.fork();
     let mut withdrawn = Peer::join(&manager, 1);
     withdrawn.set(CONTROL, Mode::Ex);
     withdrawn.set_with_lvb(CONTROL, Mode::Nl, control_lvb(2, 0));
@@ -155,7 +159,8 @@ fn a_mount_replays_the_journal_of_a_last_node_that_is_leaving_after_a_withdraw()
 
 #[test]
 fn a_disabled_control_lock_refuses_the_mount_with_nothing_written() {
-    let (manager, disk) = (LockManager::new(true), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(true);
+    let disk = Disk::image("dlm-fresh");
     let mut peer = Peer::join(&manager, 1);
     peer.set(CONTROL, Mode::Ex);
     peer.set_with_lvb(CONTROL, Mode::Nl, control_lvb(u32::MAX, 0));
@@ -190,14 +195,16 @@ fn new_glocks_wait_while_a_peer_replays_a_journal() {
 #[test]
 fn the_journal_of_a_withdrawn_peer_is_replayed() {
     // Leave journal 1 dirty on a copy of the disk.
-    let (manager, disk) = (LockManager::new(true), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(true);
+    let disk = Disk::image("dlm-fresh");
     let [_first, second] = [1, 2].map(|node| Node::mount(&manager, &disk, node));
     second.make(second.root, "file", FileType::Regular).unwrap();
     second.fs.journal().sync().unwrap();
     let disk = disk.fork();
 
     let manager = LockManager::new(true);
-    let (mut peer, journal) = (Peer::join(&manager, 2), LockName { kind: LockKind::Journal, number: 1 });
+    let mut peer = Peer::join(&manager, 2);
+    let journal = LockName { kind: LockKind::Journal, number: 1 };
     peer.set(journal, Mode::Ex);
     // Free slot 1 for the mount.
     let mut holder = Peer::join(&manager, 3);
@@ -248,7 +255,8 @@ fn opposite_lock_orders_do_not_deadlock() {
 #[test]
 fn a_waiting_request_is_served_before_a_later_conversion() {
     let (manager, disk, node, mut first) = one_of_each();
-    let (mut second, root) = (Peer::join(&manager, 3), inode(node.root));
+    let mut second = Peer::join(&manager, 3);
+    let root = inode(node.root);
     node.names(node.root);
     first.set(root, Mode::Ex);
     second.set(root, Mode::Nl);
@@ -348,7 +356,8 @@ fn a_listing_does_not_wait_for_its_entries() {
 
 #[test]
 fn a_withdrawn_node_keeps_its_glocks_while_a_mounted_peer_has_not_replayed_its_journal() {
-    let (manager, disk) = (LockManager::new(true), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(true);
+    let disk = Disk::image("dlm-fresh");
     let path = Arc::new(DiskPath { disk: disk.clone(), writes_left: AtomicI64::new(i64::MAX) });
     let node = Node::try_mount(&manager, Box::new(FailingDevice(Arc::clone(&path))), 1).unwrap();
     let mut peer = Peer::join(&manager, 2);
@@ -389,7 +398,8 @@ fn an_open_file_makes_a_deleting_peer_give_up() {
 
 #[test]
 fn only_a_lasting_exclusive_live_lock_refuses_a_mount() {
-    let (manager, disk) = (LockManager::new(true), Disk::image("dlm-fresh"));
+    let manager = LockManager::new(true);
+    let disk = Disk::image("dlm-fresh");
     let mut peer = Peer::join(&manager, 1);
     peer.set_with_lvb(LIVE, Mode::Ex, [0; 32]);
     let refused = Node::try_mount(&manager, Box::new(disk.clone()), 2);

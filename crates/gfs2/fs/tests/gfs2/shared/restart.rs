@@ -70,11 +70,13 @@ struct Supervised {
 
 impl Supervised {
     fn mount(has_kernel_peers: bool) -> Self {
-        let (manager, disk) = (LockManager::new(has_kernel_peers), Disk::image("dlm-fresh"));
+        let manager = LockManager::new(has_kernel_peers);
+        let disk = Disk::image("dlm-fresh");
         let dlm = LockDlm::join(Box::new(manager.connect(1)), LOCKSPACE).unwrap();
         let fs =
             FileSystem::open_shared(Box::new(disk.clone()), &Options::default(), Arc::clone(&dlm)).unwrap();
-        let (store, log) = (Arc::new(Store::default()), RedoLog::new().unwrap());
+        let store = Arc::new(Store::default());
+        let log = RedoLog::new().unwrap();
         dlm.allow_resume(TOKEN, Arc::clone(&store) as _).unwrap();
         let redo = log.as_fd().try_clone_to_owned().unwrap();
         fs.record_operations(log).unwrap();
@@ -96,7 +98,8 @@ impl Supervised {
                 .unwrap();
         let redo = RedoLog::inherit(self.redo.try_clone().unwrap()).unwrap();
         let inheritance = Inheritance { glocks, redo, mappings: Vec::new() };
-        let (device, kernel) = (Box::new(self.disk.clone()), |_| self.kernel.clone());
+        let device = Box::new(self.disk.clone());
+        let kernel = |_| self.kernel.clone();
         self.node.fs =
             FileSystem::resume_shared(device, &Options::default(), Arc::clone(&dlm), inheritance, kernel)
                 .unwrap()
@@ -216,8 +219,8 @@ fn a_node_that_lost_its_locks_cannot_resume() {
 #[test]
 fn a_full_redo_log_causes_only_one_commit() {
     let mount = Supervised::mount(false);
-    let (fs, file) =
-        (&mount.node.fs, mount.node.make(mount.node.root, "file", FileType::Regular).unwrap().ino);
+    let fs = &mount.node.fs;
+    let file = mount.node.make(mount.node.root, "file", FileType::Regular).unwrap().ino;
     fs.request().set_flags(file, Flags::JDATA, Flags::JDATA).unwrap();
     for fill in 1..=40 {
         fs.request().write(file, 0, &vec![fill; 256 << 10]).unwrap();
@@ -272,13 +275,15 @@ fn a_lost_append_does_not_return_when_the_file_is_extended() {
 pub fn dirty_data_survives_a_restart(has_kernel_peers: bool) {
     let mut first = Supervised::mount(has_kernel_peers);
     let ino = first.node.make(first.node.root, "file", FileType::Regular).unwrap().ino;
-    let (mut expected, mut random) = (Vec::new(), 1_usize);
+    let mut expected = Vec::new();
+    let mut random = 1_usize;
     let mut below = |bound: usize| {
         random = random * 48271 % 0x7fff_ffff;
         random % bound
     };
     for step in 1..=250_u8 {
-        let (offset, len) = (below(expected.len() + 9000), [1, 700, 4096, 9000, 70_000][below(5)]);
+        let offset = below(expected.len() + 9000);
+        let len = [1, 700, 4096, 9000, 70_000][below(5)];
         first.node.fs.request().write(ino, offset as u64, &vec![step; len]).unwrap();
         expected.resize(expected.len().max(offset + len), 0);
         expected[offset..offset + len].fill(step);

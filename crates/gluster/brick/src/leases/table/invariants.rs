@@ -13,7 +13,8 @@ impl LeaseTable {
         if !cfg!(debug_assertions) {
             return;
         }
-        let (inode, writer) = (Uuid::from_bytes(*gfid), self.writer(gfid));
+        let inode = Uuid::from_bytes(*gfid);
+        let writer = self.writer(gfid);
         let entry = self.holders.get(gfid);
         let holders = entry.map_or(&[][..], Vec::as_slice);
         assert!(entry.is_none() || !holders.is_empty(), "{inode} has an empty list of holders");

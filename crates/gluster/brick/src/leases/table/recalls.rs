@@ -185,7 +185,8 @@ mod tests {
     #[test]
     fn a_holder_that_was_changing_the_inode_gets_its_ping_timeout() {
         for seconds in [20, 42, 100] {
-            let (mut table, timeout) = (changed_by_the_holder(), Duration::from_secs(seconds));
+            let mut table = changed_by_the_holder();
+            let timeout = Duration::from_secs(seconds);
             table.set_ping_timeout(HOLDER, timeout);
             assert_eq!(
                 time_until_a_change_may_proceed(&mut table),

@@ -63,7 +63,8 @@ impl DisperseSet {
                     return Err(Errno::NOTCONN);
                 }
                 let repaired = transaction.repair_stripes(&stripes, sinks.bricks).await?;
-                (sinks.bricks, copied_bytes) = (repaired.sinks, copied_bytes + repaired.copied_bytes);
+                sinks.bricks = repaired.sinks;
+                copied_bytes += repaired.copied_bytes;
                 // Holes are skipped where the bricks can find them.
                 start = stripes.end;
                 if start < end && transaction.contents().journal.torn().is_empty() {

@@ -201,7 +201,8 @@ impl Replicate {
         {
             return Err(Errno::NOTCONN);
         }
-        if let Some((brick, copy)) = good().next().filter(|_| has_missed_link)
+        if let Some((brick, copy)) = good().next()
+            && has_missed_link
             && let Ok(job) = self.start_heal_job(file.gfid)
         {
             match self.self_heal.uses_anonymous_inodes() {
@@ -264,7 +265,8 @@ impl Replicate {
         for (name, gfid) in self.brick(member).parked_inodes(anonymous_dir.gfid).await? {
             match self.parked_state(member, gfid, (anonymous_dir.gfid, &name)).await {
                 Parked::Nameless => {
-                    let (brick, directory) = (&self.self_heal.children[member], &anonymous_dir.name);
+                    let brick = &self.self_heal.children[member];
+                    let directory = &anonymous_dir.name;
                     let gfid = Uuid::from_bytes(gfid);
                     tracing::warn!(
                         brick,
@@ -303,7 +305,8 @@ impl Replicate {
             seen.as_ref().is_err_and(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
         };
         let (Ok(own), false) = (&copies[member], copies.iter().any(is_unsure)) else { return Parked::Needed };
-        let (is_directory, is_last_copy) = (own.kind() == DIRECTORY, copies.iter().flatten().count() == 1);
+        let is_directory = own.kind() == DIRECTORY;
+        let is_last_copy = copies.iter().flatten().count() == 1;
         let links = |copy: &BrickCopy| if is_directory { 1 } else { copy.attributes.nlink };
         if links(own) > 1 {
             return Parked::Spare { is_directory, is_last_copy };

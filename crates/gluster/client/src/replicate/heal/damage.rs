@@ -43,9 +43,11 @@ impl DataHeal<'_> {
     /// A copy with the same signature as an unblamed one lacks nothing. Returns the copies as they are afterwards.
     async fn acquit_equal_copy(self) -> Result<Vec<BrickCopy>> {
         const DATA: TransactionType = TransactionType::Data;
-        let (job, copies) = (self.job, self.job.inspect().await?);
+        let job = self.job;
+        let copies = self.job.inspect().await?;
         let digest = async |at: usize| self.set.brick(at).xattr(job.gfid, bitrot::SIGNED_DIGEST).await.ok();
-        let (stored, accused) = (job.members.intersection(self.set.data_bricks()), blamed(&copies, DATA));
+        let stored = job.members.intersection(self.set.data_bricks());
+        let accused = blamed(&copies, DATA);
         let Some(current) = stored.difference(accused).iter().next() else { return Ok(copies) };
         let Some(wanted) = digest(current).await else { return Ok(copies) };
         for other in stored.intersection(accused).filter(|at| !copies[*at].is_damaged).iter() {
@@ -66,7 +68,8 @@ impl DataHeal<'_> {
     /// Checks all candidates, because data heal may choose any of them. One that turns out to be damaged is discarded
     /// with the others.
     async fn verified_source(self, copies: &[BrickCopy]) -> Result<usize> {
-        let (mut source, mut is_waiting) = (None, false);
+        let mut source = None;
+        let mut is_waiting = false;
         for candidate in self.candidates(copies).iter() {
             match self.set.brick(candidate).verify(self.job.gfid).await {
                 Ok(()) => source = source.or(Some(candidate)),
@@ -79,7 +82,8 @@ impl DataHeal<'_> {
     }
 
     async fn discard_locked(self, source: usize) -> Result<Vec<BrickCopy>> {
-        let (job, copies) = (self.job, self.job.inspect().await?);
+        let job = self.job;
+        let copies = self.job.inspect().await?;
         if !self.candidates(&copies).contains(source)
             || blamed(&copies, TransactionType::Metadata).contains(source)
         {

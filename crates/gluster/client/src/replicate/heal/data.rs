@@ -59,7 +59,8 @@ impl DataHeal<'_> {
     /// Heals a file's data. Clears `needs_metadata` if it healed the metadata under the same lock.
     pub(super) async fn heal(self, needs_metadata: &mut bool) -> Result<HealOutcome> {
         let heal_lock = self.set.contend_for_lock(self.job.members, self.job.healers_lock()).await?;
-        let (mut large, with_metadata) = (None, *needs_metadata);
+        let mut large = None;
+        let with_metadata = *needs_metadata;
         let begin = async {
             let Some(mut plan) = self.plan().await? else { return Ok(HealOutcome::InUse) };
             if plan.size(plan.source) <= self.set.transport.heal_unit_bytes() {
@@ -88,8 +89,8 @@ impl DataHeal<'_> {
     /// The bricks that are sources for a file's data; empty in split-brain.
     pub(super) fn sources(self, copies: &[BrickCopy]) -> BrickSet {
         let direction = self.job.direction(copies, TransactionType::Data);
-        let (mut sources, forgiven) =
-            (direction.sources, direction.forgiven.intersection(self.set.data_bricks()));
+        let mut sources = direction.sources;
+        let forgiven = direction.forgiven.intersection(self.set.data_bricks());
         // Two data bricks that blame each other are both good if the arbiter shows an interrupted write. An
         // arbiter that was added to an existing split-brain shows none.
         let is_interrupted = self.set.all().difference(self.set.data_bricks()).iter().any(|arbiter| {
@@ -144,7 +145,8 @@ impl DataHeal<'_> {
         if plan.sinks.is_empty() {
             return Ok(None);
         }
-        let (gfid, offset) = (self.job.gfid, plan.size(source));
+        let gfid = self.job.gfid;
+        let offset = plan.size(source);
         let resized = sinks.intersection(self.set.data_bricks()).filter(|sink| plan.size(*sink) != offset);
         // Blame a sink before resizing it, or it would look like a source if this heal were interrupted.
         // Blame no other sink: a client that reaches only that brick would blame the source in turn and cause
@@ -174,7 +176,8 @@ impl DataHeal<'_> {
         if *needs_metadata && job.metadata().sources(&plan.copies) == job.members.difference(plan.sinks) {
             let failed = job.metadata().copy(&plan.copies, plan.source, plan.sinks).await;
             copied.failed = copied.failed.union(failed);
-            (counters, *needs_metadata) = (&[TransactionType::Data, TransactionType::Metadata], false);
+            counters = &[TransactionType::Data, TransactionType::Metadata];
+            *needs_metadata = false;
         }
         job.set_times(plan.sinks.difference(copied.failed), &plan.copies[plan.source].attributes).await;
         self.flush_sinks(plan, &mut copied).await;
@@ -186,7 +189,8 @@ impl DataHeal<'_> {
     /// and removes their blame before writers are let in again. The caller holds the lock on the whole file.
     async fn fill_short(self, plan: &mut DataHealPlan) -> Result<()> {
         let Some(start) = plan.short.iter().map(|sink| plan.size(sink)).min() else { return Ok(()) };
-        let (length, mut copied) = (self.set.self_heal.options.block_bytes, CopyResult::default());
+        let length = self.set.self_heal.options.block_bytes;
+        let mut copied = CopyResult::default();
         for offset in (start..plan.size(plan.source)).step_by(length as usize) {
             copied.failed = copied.failed.union(self.copy_range(plan, offset, length).await?.failed);
         }
@@ -221,7 +225,8 @@ impl DataHeal<'_> {
         let finish = async {
             let now = self.confirm_source(plan).await?;
             self.job.set_times(plan.sinks.difference(copied.failed), &now[plan.source].attributes).await;
-            let (counters, xdata) = ([TransactionType::Data], Dict::default());
+            let counters = [TransactionType::Data];
+            let xdata = Dict::default();
             self.job.undo_pending(&plan.copies, &counters, copied.failed, &xdata).await
         };
         self.job.with_lock(self.job.range_lock(0, 0), finish).await?;
@@ -251,7 +256,9 @@ impl DataHeal<'_> {
 
     /// Copies one range to the sinks on which it differs. The caller holds a lock on the range.
     async fn copy_range(self, plan: &DataHealPlan, offset: u64, length: u64) -> Result<CopyResult> {
-        let (gfid, fd, size) = (self.job.gfid, ANONYMOUS_FD, length as u32);
+        let gfid = self.job.gfid;
+        let fd = ANONYMOUS_FD;
+        let size = length as u32;
         let mut sinks =
             if length == 0 { BrickSet::NONE } else { plan.sinks.intersection(self.set.data_bricks()) };
         // The plan extended these sinks, so they have a hole at this offset.

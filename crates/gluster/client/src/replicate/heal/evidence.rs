@@ -132,7 +132,8 @@ impl InodeEvidence {
     }
 
     fn life(&self, disputed: &Vote) -> Life {
-        let (linked, data_bricks) = (self.linked(), disputed.voters.data_bricks);
+        let linked = self.linked();
+        let data_bricks = disputed.voters.data_bricks;
         let has_data = self.kind != FILE
             || data_bricks.difference(linked).is_empty()
             || data_bricks.intersection(linked).iter().any(|it| !self.is_blamed(it, TransactionType::Data));

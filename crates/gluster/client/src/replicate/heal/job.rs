@@ -181,7 +181,8 @@ impl HealJob<'_> {
             return self.set.heal_direction(copies, counter);
         }
         let sinks = self.members.intersection(blamed(copies, counter));
-        let (sources, witness) = (self.members.difference(sinks), vec![0; copies.len()]);
+        let sources = self.members.difference(sinks);
+        let witness = vec![0; copies.len()];
         Direction { sources, sinks, witness, forgiven: BrickSet::NONE, rivals: BrickSet::NONE }
     }
 

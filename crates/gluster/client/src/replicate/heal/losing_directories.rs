@@ -81,7 +81,8 @@ impl Replicate {
     /// The bricks that lack the directory get the kept name first. After an interruption, self-heal then completes the move.
     async fn keep_locked(&self, job: &HealJob<'_>, loser: LosingDirectory<'_>) -> Result<()> {
         let gfid = loser.attributes.gfid;
-        let (former, kept) = ((loser.parent, loser.name), (loser.parent, loser.kept_name));
+        let former = (loser.parent, loser.name);
+        let kept = (loser.parent, loser.kept_name);
         let lookups = self.lookup_copies(Loc::Name(loser.parent, loser.name)).await;
         let unmoved = holders(&lookups, gfid);
         let moved = holders(&self.lookup_copies(Loc::Name(loser.parent, loser.kept_name)).await, gfid);

@@ -91,7 +91,8 @@ impl MetadataHeal<'_> {
     async fn copy_to(self, sink: usize, current: &BrickCopy, wanted: &BrickCopy) -> Result<()> {
         let gfid = self.job.gfid;
         if current.mode_and_owner() != wanted.mode_and_owner() {
-            let (attributes, valid) = (wanted.attributes.clone(), SET_MODE_AND_OWNER);
+            let attributes = wanted.attributes.clone();
+            let valid = SET_MODE_AND_OWNER;
             let request = SetAttr { gfid, attributes, valid, ..SetAttr::default() };
             self.job.call(sink, Request::SetAttr(request)).await?;
         }

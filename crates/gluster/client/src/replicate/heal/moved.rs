@@ -96,7 +96,8 @@ impl Replicate {
         if self.brick(sink).lookup(old.0, &old.1).await?.gfid != gfid {
             return Err(Errno::AGAIN);
         }
-        let (from, to) = ((old.0, &old.1[..]), (job.gfid, name));
+        let from = (old.0, &old.1[..]);
+        let to = (job.gfid, name);
         let Some((holder, replaced)) = self.replaced_directory(sink, gfid, old).await else {
             return self.rename_on(job, sink, from, to).await;
         };

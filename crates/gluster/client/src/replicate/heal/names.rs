@@ -95,9 +95,11 @@ impl Replicate {
         }
         self.apply_name_plan(job, &vote, &plan).await?;
         // An administrator has given the other copies up.
-        for (sink, loser) in vote.entries().filter(|_| resolution.is_some()) {
-            if Some(loser.attributes.gfid) != plan.winner && loser.kind() != DIRECTORY {
-                self.unpark(sink, loser).await;
+        if resolution.is_some() {
+            for (sink, loser) in vote.entries() {
+                if Some(loser.attributes.gfid) != plan.winner && loser.kind() != DIRECTORY {
+                    self.unpark(sink, loser).await;
+                }
             }
         }
         Ok(())

@@ -102,7 +102,8 @@ impl Replicate {
     /// Opens a file that has no name any more on `sinks`, which lack it. Their copies have a name only until they are open.
     pub async fn open_nameless(&self, open: &Open<'_>, sinks: BrickSet) -> Result<Replies> {
         let directory = self.self_heal.anonymous_dir.as_ref().ok_or(Errno::STALE)?;
-        let (gfid, job) = (open.gfid, self.start_heal_job(open.gfid)?);
+        let gfid = open.gfid;
+        let job = self.start_heal_job(open.gfid)?;
         let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let source = holders(&copies).iter().next().ok_or(Errno::STALE)?;
         let file = copies[source].as_ref().ok().filter(|it| it.attributes.nlink == 0).ok_or(Errno::STALE)?;

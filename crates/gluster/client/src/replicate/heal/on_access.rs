@@ -73,7 +73,8 @@ impl Replicate {
             self.heal_in_background(gfid);
         }
         if !is_directory && (readable.data.is_empty() || readable.metadata.is_empty()) {
-            (readable.data, readable.metadata) = (BrickSet::NONE, BrickSet::NONE);
+            readable.data = BrickSet::NONE;
+            readable.metadata = BrickSet::NONE;
         }
     }
 
@@ -151,7 +152,8 @@ impl Replicate {
             path.push(b'/');
         }
         path.extend(name);
-        let (path, gfid) = (String::from_utf8_lossy(&path), Uuid::from_bytes(gfid));
+        let path = String::from_utf8_lossy(&path);
+        let gfid = Uuid::from_bytes(gfid);
         let what = if name.is_empty() { "split-brain" } else { "gfid or type split-brain" };
         tracing::error!(%gfid, replica = %self.name, "{path:?} is in {what}: see `gluster volume heal VOLNAME split-brain`");
     }

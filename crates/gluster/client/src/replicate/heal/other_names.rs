@@ -23,7 +23,8 @@ impl Replicate {
         let sources = parent.as_ref().map_err(|errno| *errno).and_then(|parent| {
             job.members.iter().find_map(error).map_or_else(|| self.entry_sources(job, parent), Err)
         });
-        let (all, data_bricks) = (self.all(), self.data_bricks());
+        let all = self.all();
+        let data_bricks = self.data_bricks();
         let vote = Vote {
             voters: Voters { all, data_bricks, absent: job.absent, quorum: self.quorum },
             entry: (job.gfid, name.to_vec()),
@@ -74,7 +75,8 @@ impl Replicate {
     /// Reads the copies of an inode and, if bricks have it that lack the `disputed` name, its other names. Stops at
     /// the first name that it holds.
     async fn examine_inode(&self, disputed: &Vote, copy: &BrickCopy) -> Result<InodeEvidence, Errno> {
-        let (gfid, kind) = (copy.attributes.gfid, copy.kind());
+        let gfid = copy.attributes.gfid;
+        let kind = copy.kind();
         let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let is_unknown =
             |brick: usize| copies[brick].as_ref().is_err_and(|it| ![Errno::NOENT, Errno::STALE].contains(it));
@@ -82,14 +84,16 @@ impl Replicate {
         let mut inode =
             InodeEvidence { gfid, kind, copies, parked: BrickSet::NONE, names: Vec::new(), is_untraced };
         let others = inode.linked().difference(disputed.holders(copy));
-        for brick in others.iter().chain(disputed.holders(copy).iter()).filter(|_| !others.is_empty()) {
-            while let Some(entry) = self.next_name(&mut inode, disputed, brick).await {
-                let (vote, _) = self.read_vote(&self.start_heal_job(entry.0)?, &entry.1).await;
-                let standing = inode.own_standing(&vote);
-                inode.names.push(vote);
-                // A directory's best name is the one that most bricks have.
-                if standing == Standing::Held && kind != DIRECTORY {
-                    return Ok(inode);
+        if !others.is_empty() {
+            for brick in others.iter().chain(disputed.holders(copy).iter()) {
+                while let Some(entry) = self.next_name(&mut inode, disputed, brick).await {
+                    let (vote, _) = self.read_vote(&self.start_heal_job(entry.0)?, &entry.1).await;
+                    let standing = inode.own_standing(&vote);
+                    inode.names.push(vote);
+                    // A directory's best name is the one that most bricks have.
+                    if standing == Standing::Held && kind != DIRECTORY {
+                        return Ok(inode);
+                    }
                 }
             }
         }

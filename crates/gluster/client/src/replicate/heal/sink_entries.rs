@@ -60,7 +60,8 @@ impl Replicate {
         {
             let has_other_name = !is_discarded && self.park(job, sink, old).await?;
             self.create_anonymous_dir(sink, anonymous_dir).await?;
-            let (_guard, staged) = (self.self_heal.link_locks.lock(new).await, parked_name(new));
+            let _guard = self.self_heal.link_locks.lock(new).await;
+            let staged = parked_name(new);
             match self.create_entry(job, sink, source, (anonymous_dir.gfid, &staged), new).await {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(errno) => return Err(errno),
@@ -87,7 +88,8 @@ impl Replicate {
         (old_parent, old_name): (Gfid, &[u8]),
         (new_parent, new_name): (Gfid, &[u8]),
     ) -> Result<(), Errno> {
-        let (old_name, new_name) = (old_name.into(), new_name.into());
+        let old_name = old_name.into();
+        let new_name = new_name.into();
         let request = Rename { old_parent, new_parent, old_name, new_name, ..Rename::default() };
         job.call(member, Request::Rename(request)).await.map(drop)
     }
@@ -101,11 +103,13 @@ impl Replicate {
         name: &[u8],
         Loser { copy: found, is_discarded }: Loser<'_>,
     ) -> Result<(), Errno> {
-        let (parent, gfid, is_directory) = (job.gfid, found.attributes.gfid, found.kind() == DIRECTORY);
+        let parent = job.gfid;
+        let gfid = found.attributes.gfid;
+        let is_directory = found.kind() == DIRECTORY;
         let has_other_name = !is_directory && !is_discarded && self.park(job, sink, found).await?;
         if is_directory
-            && let Some(anonymous_dir) =
-                self.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
+            && let Some(anonymous_dir) = self.self_heal.anonymous_dir.as_ref()
+            && gfid != Gfid::default()
         {
             self.create_anonymous_dir(sink, anonymous_dir).await?;
             let parked = parked_name(found);
@@ -149,7 +153,8 @@ impl Replicate {
         copies: &[Result<BrickCopy, Errno>],
         xdata: &mut Dict<'static>,
     ) -> Result<(), Errno> {
-        let (have, gfid) = (holders(copies, inode.attributes.gfid), inode.attributes.gfid);
+        let have = holders(copies, inode.attributes.gfid);
+        let gfid = inode.attributes.gfid;
         job.check_connections()?;
         if have.is_empty()
             || self
@@ -185,7 +190,8 @@ impl Replicate {
         wanted: &BrickCopy,
     ) -> Result<(), Errno> {
         let attributes = &wanted.attributes;
-        let (gfid, mode) = (attributes.gfid, attributes.mode);
+        let gfid = attributes.gfid;
+        let mode = attributes.mode;
         let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let is_known = match copies[sink] {
             Ok(_) => true,

@@ -210,7 +210,8 @@ impl Replicate {
                     job.clear_dirty(member, counter, seen.dirty[counter as usize]).await?;
                 }
             }
-            let (gfid, source) = (Uuid::from_bytes(job.gfid), &self.self_heal.children[source]);
+            let gfid = Uuid::from_bytes(job.gfid);
+            let source = &self.self_heal.children[source];
             tracing::warn!(%gfid, ?counter, %source, "split-brain resolved: the other copies are overwritten");
         }
         Ok(())

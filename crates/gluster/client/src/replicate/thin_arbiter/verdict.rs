@@ -106,7 +106,8 @@ impl VerdictCache {
             state.verdict.replace(Arc::clone(&verdict))
         };
         drop(replaced);
-        let (cache, kept) = (Arc::downgrade(self), Arc::downgrade(&verdict));
+        let cache = Arc::downgrade(self);
+        let kept = Arc::downgrade(&verdict);
         let expiry = verdict.transport.sleep(LIFETIME);
         verdict.transport.spawn(Box::pin(async move {
             let _ = expiry.await;

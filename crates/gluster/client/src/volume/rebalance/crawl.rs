@@ -57,7 +57,9 @@ impl Volume {
     /// subvolumes. Files that cannot be migrated are logged, counted in `progress`, and stay usable.
     /// Fails with ENOTCONN if a brick is offline; call it again later to resume. EINTR if it was stopped.
     pub async fn rebalance(&self, plan: &RebalancePlan, progress: &RebalanceProgress) -> Result<()> {
-        let (volume, pass, tally) = (self, Pass::Layouts, PassStats::default());
+        let volume = self;
+        let pass = Pass::Layouts;
+        let tally = PassStats::default();
         let mut crawl = Crawl { volume, plan, progress, pass, tally, is_in_internal_trash: false };
         crawl.check()?;
         self.subvolumes.iter().for_each(|subvolume| subvolume.lock_as_internal_client(dht_caller().pid));
@@ -72,18 +74,22 @@ impl Volume {
         let work = crawl.run(Pass::Layouts).await?.work;
         progress.work_done.store(0, Relaxed);
         progress.work_total.store(work, Relaxed);
-        for number in (0..PASSES_MAX).filter(|_| plan.moves_data) {
-            let _ = self.transport.sleep(LAYOUT_GRACE).await;
-            let tally = crawl.run(Pass::Files { is_first: number == 0 }).await?;
-            if tally.failures == 0 && tally.leaving == 0 {
-                break;
-            }
-            // A name in the anonymous inode directory counts as a hard link, and prevents the file's
-            // migration.
-            let sets = plan.subvolumes.iter().filter_map(|at| self.subvolumes.get(*at)?.replicas());
-            for subvolume in sets.filter(|_| tally.failures > 0) {
-                for member in 0..subvolume.replica_count() {
-                    subvolume.clean_anonymous_dir(member, true).await?;
+        if plan.moves_data {
+            for number in 0..PASSES_MAX {
+                let _ = self.transport.sleep(LAYOUT_GRACE).await;
+                let tally = crawl.run(Pass::Files { is_first: number == 0 }).await?;
+                if tally.failures == 0 && tally.leaving == 0 {
+                    break;
+                }
+                // A name in the anonymous inode directory counts as a hard link, and prevents the file's
+                // migration.
+                let sets = plan.subvolumes.iter().filter_map(|at| self.subvolumes.get(*at)?.replicas());
+                if tally.failures > 0 {
+                    for subvolume in sets {
+                        for member in 0..subvolume.replica_count() {
+                            subvolume.clean_anonymous_dir(member, true).await?;
+                        }
+                    }
                 }
             }
         }
@@ -108,7 +114,8 @@ impl Crawl<'_> {
     /// Walks the volume's directory tree once, to fix layouts or to migrate files. The walk is depth first,
     /// so memory grows with the subdirectories along one path, not with the number of files.
     async fn run(&mut self, pass: Pass) -> Result<PassStats> {
-        (self.pass, self.is_in_internal_trash) = (pass, false);
+        self.pass = pass;
+        self.is_in_internal_trash = false;
         let (root, _) = self.volume.root(&dht_caller()).await?;
         let mut stack = vec![(self.visit(&root).await?, root)];
         while let Some((children, parent)) = stack.last_mut() {
@@ -116,11 +123,13 @@ impl Crawl<'_> {
                 stack.pop();
                 continue;
             };
-            let (above, parent) = (Arc::clone(parent), parent.gfid);
+            let above = Arc::clone(parent);
+            let parent = parent.gfid;
             self.is_in_internal_trash =
                 gfid == INTERNAL_TRASH_GFID || stack.iter().any(|(_, it)| it.gfid == INTERNAL_TRASH_GFID);
             let visit = async {
-                let (caller, place) = (&dht_caller(), Loc::Name(parent, &name));
+                let caller = &dht_caller();
+                let place = Loc::Name(parent, &name);
                 let (directory, _) = match self.volume.lookup_directory(caller, place, gfid).await {
                     // The directory has been replaced, or lacks its gfid on some subvolume.
                     Err(Errno::AGAIN | Errno::NODATA) => {
@@ -144,7 +153,8 @@ impl Crawl<'_> {
 
     /// Fixes a directory's layout and processes its files. Returns its subdirectories.
     async fn visit(&mut self, directory: &Arc<Inode>) -> Result<BTreeSet<(Vec<u8>, Gfid)>> {
-        let (volume, plan) = (self.volume, self.plan);
+        let volume = self.volume;
+        let plan = self.plan;
         let mark = if plan.moves_data { MIGRATING } else { UNCOMMITTED };
         let layout = volume.fix_layout(directory.gfid, mark, plan.commit_hash).await?;
         let mut children = BTreeSet::new();
@@ -212,7 +222,9 @@ impl Crawl<'_> {
         at: usize,
         files: &'e [DirEntry],
     ) -> Result<()> {
-        let (volume, plan, progress) = (self.volume, self.plan, self.progress);
+        let volume = self.volume;
+        let plan = self.plan;
+        let progress = self.progress;
         let is_leaving = volume.options.is_decommissioned[at];
         let may_move = is_leaving || !self.is_in_internal_trash;
         let moves =
@@ -228,7 +240,9 @@ impl Crawl<'_> {
             let _ = volume.transport.sleep(LAYOUT_GRACE).await;
         }
         let handle = |entry: &'e DirEntry| async move {
-            let (name, gfid, is_in_migration) = (&*entry.name, entry.attributes.gfid, entry.is_in_migration);
+            let name = &*entry.name;
+            let gfid = entry.attributes.gfid;
+            let is_in_migration = entry.is_in_migration;
             let file = Candidate { volume, plan, progress, parent, layout, at, name, gfid, is_in_migration };
             (entry, file.process(moves(entry)).await)
         };

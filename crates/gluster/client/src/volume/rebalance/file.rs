@@ -152,7 +152,8 @@ impl Candidate<'_> {
         file: &Iatt,
         links: usize,
     ) -> Result<Result<usize, SkipReason>> {
-        let (volume, bytes) = (self.volume, allocated_bytes(file));
+        let volume = self.volume;
+        let bytes = allocated_bytes(file);
         if volume.options.is_decommissioned[self.at] {
             return Ok(Ok(volume.space().placement(self.layout, hashed, bytes).await));
         }

@@ -166,7 +166,8 @@ impl<'a> Migration<'a> {
     /// Waits until no client has the retired source open. Its bricks have told the clients to open the destination
     /// instead. Meanwhile the caller's lock on the name, and its descriptors, keep the file from being removed.
     async fn await_followers(&self) {
-        let (mut waited, mut pause) = (Duration::ZERO, FOLLOW_PAUSES[0]);
+        let mut waited = Duration::ZERO;
+        let mut pause = FOLLOW_PAUSES[0];
         while waited < FOLLOW_TIMEOUT && self.source.has_other_holders().await {
             let _ = self.source.file.volume.transport.sleep(pause).await;
             waited += pause;
@@ -184,7 +185,8 @@ impl<'a> Migration<'a> {
     /// Starts phase 1 of a file migration, in which data is copied and clients repeat their writes on the
     /// destination. Returns the source's previous attributes.
     async fn begin(&self) -> Result<Iatt> {
-        let (source, destination) = (self.frozen_source(), self.destination.file);
+        let source = self.frozen_source();
+        let destination = self.destination.file;
         let before = source.lookup().await?.attributes;
         self.check()?;
         MigrationRecord::Partial.write(destination).await?;
@@ -213,7 +215,8 @@ impl<'a> Migration<'a> {
     /// Checks that a migration's destination is a complete copy of the source, and records this in the
     /// migration xattr. Fails with EBUSY if it is not.
     async fn verify(&self) -> Result<()> {
-        let (source, destination) = (self.frozen_source(), self.destination.file);
+        let source = self.frozen_source();
+        let destination = self.destination.file;
         for _ in 0..CATCH_UP_ROUNDS {
             let copy = destination.lookup().await?;
             // chmod and chown clear the phase-1 bits, and later writes have reached the source only.
@@ -238,7 +241,8 @@ impl<'a> Migration<'a> {
     /// Copies the metadata and makes the destination the authoritative file. `recorded_mode` says which
     /// phase-1 bits the file had originally.
     pub async fn commit(&self, recorded_mode: u32) -> Result<()> {
-        let (source, destination) = (self.frozen_source(), self.destination.file);
+        let source = self.frozen_source();
+        let destination = self.destination.file;
         let present = destination.names(self.names).await?;
         for (parent, name) in self.names.iter().filter(|name| !present.contains(name)) {
             destination.create_link_file(*parent, name, source.at).await?;
@@ -277,7 +281,8 @@ impl<'a> Migration<'a> {
     /// Ends a committed migration: turns the source into a link file that still has its data (upstream's
     /// phase 2), checks the destination, and then removes the source.
     pub async fn retire(&self) -> Result<()> {
-        let (source, destination) = (self.frozen_source(), self.destination.file);
+        let source = self.frozen_source();
+        let destination = self.destination.file;
         self.destination.sync().await?;
         let names = source.names(self.names).await?;
         self.check()?;

@@ -173,16 +173,19 @@ impl OpenFile<'_> {
     /// Tests, takes or releases a POSIX lock on the whole file. Fails with EAGAIN if an application holds
     /// one.
     pub async fn posix_lock(&self, command: LockCommand, kind: LockKind) -> Result<()> {
-        let (gfid, kind) = (self.file.gfid, kind as u32);
+        let gfid = self.file.gfid;
+        let kind = kind as u32;
         let caller = Caller { lock_owner: gfid.to_vec().into(), ..dht_caller() };
         let request = |at: usize| {
             let range = LockRange { kind, owner: caller.lock_owner.clone(), ..LockRange::default() };
             Request::Lk(Lk { gfid, fd: self.fds[at], command: command as u32, kind, range, ..Lk::default() })
         };
         let replies = self.file.subvolume().call(self.connected(), &caller, &[], request).await;
-        for (_, answer) in replies.successes().filter(|_| command == LockCommand::Get) {
-            if answer.body::<LockRange<'_>>()?.kind != LockKind::Unlock as u32 {
-                return Err(Errno::AGAIN);
+        if command == LockCommand::Get {
+            for (_, answer) in replies.successes() {
+                if answer.body::<LockRange<'_>>()?.kind != LockKind::Unlock as u32 {
+                    return Err(Errno::AGAIN);
+                }
             }
         }
         replies.require(self.file.members())
@@ -190,7 +193,9 @@ impl OpenFile<'_> {
 
     /// Reads a block from each of `members`. Fails with EBUSY if the file has been truncated.
     pub(super) async fn read(&self, members: BrickSet, block: &Range<u64>) -> Result<Vec<Vec<u8>>> {
-        let (gfid, offset, size) = (self.file.gfid, block.start, (block.end - block.start) as u32);
+        let gfid = self.file.gfid;
+        let offset = block.start;
+        let size = (block.end - block.start) as u32;
         let request = |fd| Request::Read(Read { gfid, fd, offset, size, ..Read::default() });
         let replies = self.call(members, &[], request).await?;
         let blocks = replies.successes().map(|(_, answer)| {
@@ -201,7 +206,8 @@ impl OpenFile<'_> {
     }
 
     pub(super) async fn write(&self, offset: u64, bytes: &[u8]) -> Result<()> {
-        let (gfid, size) = (self.file.gfid, bytes.len() as u32);
+        let gfid = self.file.gfid;
+        let size = bytes.len() as u32;
         let request = |fd| Request::Write(Write { gfid, fd, offset, size, ..Write::default() });
         self.call(self.file.subvolume().data_members(), bytes, request).await.map(drop)
     }

@@ -43,7 +43,8 @@ impl Volume {
         let file = SubvolumeInode { at: other, ..copy };
         let discard = async {
             recover(file, &[]).await?;
-            let (replicas, copies) = (file.inspect().await?, copy.inspect().await?);
+            let replicas = file.inspect().await?;
+            let copies = copy.inspect().await?;
             let is_settled = !replicas.is_empty() && replicas.iter().all(|it| !it.has_link_to);
             // A rollback that was interrupted after the source had left phase 1 has not emptied the copy.
             if is_settled && copies.iter().all(ReplicaState::is_link_file) && !is_source(&copies) {
@@ -71,7 +72,9 @@ pub(super) async fn recover(file: SubvolumeInode<'_>, known: &[Name]) -> Result<
     if is_marked && is_alone && !replicas.iter().any(ReplicaState::is_link_file) {
         // A power failure may have left one fragment of a retired source in phase 1. If self-heal spread that
         // state, only the marks would lead to it.
-        if let Some(other) = other.filter(|_| !copies.is_empty()) {
+        if let Some(other) = other
+            && !copies.is_empty()
+        {
             optional(other.chmod(LINK_MODE).await)?;
             other.sync_names(&optional(other.names(known).await)?.unwrap_or_default()).await?;
         }

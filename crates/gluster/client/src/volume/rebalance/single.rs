@@ -41,7 +41,10 @@ impl Volume {
             subvolumes: vec![at],
             parallelism: 1,
         };
-        let (volume, plan, progress, layout) = (self, &plan, &RebalanceProgress::default(), &*layout);
+        let volume = self;
+        let plan = &plan;
+        let progress = &RebalanceProgress::default();
+        let layout = &*layout;
         let is_in_migration = volume.inode_on(at, gfid).lookup().await?.link_to.is_some();
         let file = Candidate { volume, plan, progress, parent, layout, at, name, gfid, is_in_migration };
         match file.process(true).await? {

@@ -69,7 +69,9 @@ async fn remove_link_files<'n>(destination: SubvolumeInode<'_>, names: &'n [Name
 }
 
 async fn create(file: SubvolumeInode<'_>, (parent, name): &Name, like: &Iatt, target: &[u8]) -> Result<()> {
-    let (parent, name, xdata) = (*parent, &name[..], gfid_xdata(file.gfid));
+    let parent = *parent;
+    let name = &name[..];
+    let xdata = gfid_xdata(file.gfid);
     let request = if optional(file.lookup().await)?.is_some() {
         Request::Link(Link { gfid: file.gfid, new_parent: parent, new_name: name.into(), ..Link::default() })
     } else if kind(like.mode) == SYMBOLIC_LINK {

@@ -57,7 +57,8 @@ fn await_attempt(record: &Record, deadline: Instant) -> io::Result<()> {
     while Instant::now() < deadline && record.is_current()? && record.state()? == State::Unfinished {
         let latest = record.heartbeat()?;
         if latest != heartbeat {
-            (heartbeat, changed_at) = (latest, Instant::now());
+            heartbeat = latest;
+            changed_at = Instant::now();
         } else if changed_at.elapsed() > HEARTBEAT_TIMEOUT {
             return record.abandon();
         }

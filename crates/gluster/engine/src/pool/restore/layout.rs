@@ -189,7 +189,8 @@ impl Survey<'_> {
     /// The brick of `old_set` that can take the place of the volume's brick `slot`. Changelogs name a replica by
     /// its id, and a fragment depends on its position.
     fn copy_for(&self, slot: usize, mut old_set: Range<usize>) -> Option<usize> {
-        let (source, wanted) = (&self.snapshot.volume, &self.volume.bricks[slot]);
+        let source = &self.snapshot.volume;
+        let wanted = &self.volume.bricks[slot];
         old_set.find(|at| {
             source.bricks[*at].id == wanted.id
                 && source.bricks[*at].server == wanted.server

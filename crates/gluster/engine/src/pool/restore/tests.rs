@@ -350,7 +350,8 @@ fn a_reset_brick_stays_on_its_logical_volume() {
         mount_directory: "/".into(),
     }));
     let brick = site.volume().bricks[0].clone();
-    let (old, new) = (brick.to_string(), NewBrick::from(&brick));
+    let old = brick.to_string();
+    let new = NewBrick::from(&brick);
     let reset = Change::ReplaceBrick { volume: "v".into(), old, new, keeps_logical_volume: true };
     assert_eq!(reset.protocol(), 1, "a server of protocol 0 would forget the logical volume");
     site.apply(reset);

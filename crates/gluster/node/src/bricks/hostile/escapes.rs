@@ -36,7 +36,8 @@ fn answer(stream: &mut TcpStream, request: &Request<'_>) -> Vec<u8> {
 fn ask(stream: &mut TcpStream, request: &Request<'_>) -> Result<(), Errno> {
     let answer = answer(stream, request);
     let mut from = Reader::new(&answer);
-    let (result, errno) = (i32::read(&mut from).expect("a result"), i32::read(&mut from).expect("an error"));
+    let result = i32::read(&mut from).expect("a result");
+    let errno = i32::read(&mut from).expect("an error");
     if result < 0 { Err(Errno::from_raw_os_error(errno)) } else { Ok(()) }
 }
 
@@ -46,7 +47,8 @@ fn new(gfid: Gfid) -> Dict<'static> {
 }
 
 fn create(parent: Gfid, name: &[u8], gfid: Gfid) -> Request<'_> {
-    let (flags, mode) = (O_CREAT | O_RDWR, 0o100_644);
+    let flags = O_CREAT | O_RDWR;
+    let mode = 0o100_644;
     Request::Create(Create { parent, flags, mode, name: name.into(), xdata: new(gfid), ..Create::default() })
 }
 
@@ -86,7 +88,8 @@ fn names_lead_nowhere_else() {
         b".glusterfs",
     ];
     for name in names {
-        let (bytes, xdata) = (|| name.into(), || new(OTHER));
+        let bytes = || name.into();
+        let xdata = || new(OTHER);
         let requests = [
             Request::Lookup(Lookup { parent: ROOT, name: bytes(), ..Lookup::default() }),
             create(ROOT, name, OTHER),
@@ -161,8 +164,10 @@ fn links_of_clients_are_no_way_out() {
         "../outside/secret".into(),
     ];
     for (number, target) in targets.iter().enumerate() {
-        let (gfid, name) = ([0x30 + number as u8; 16], format!("link{number}"));
-        let (name, target) = (name.as_bytes().into(), target.as_bytes().into());
+        let gfid = [0x30 + number as u8; 16];
+        let name = format!("link{number}");
+        let name = name.as_bytes().into();
+        let target = target.as_bytes().into();
         let link = SymLink { parent: ROOT, name, target, xdata: new(gfid), ..SymLink::default() };
         assert_eq!(ask(&mut client, &Request::SymLink(link)), Ok(()));
         let name = || (&b"secret"[..]).into();
@@ -233,7 +238,8 @@ fn devices_and_pipes_are_not_opened_here() {
     };
     for (number, (mode, dev)) in [(0o020_666, 0x103), (0o010_666, 0), (0o140_666, 0)].into_iter().enumerate()
     {
-        let (gfid, name) = ([0x40 + number as u8; 16], format!("node{number}"));
+        let gfid = [0x40 + number as u8; 16];
+        let name = format!("node{number}");
         let node =
             MkNod { parent: ROOT, dev, mode, umask: 0, name: name.as_bytes().into(), xdata: new(gfid) };
         assert_eq!(ask(&mut client, &Request::MkNod(node)), Ok(()));
@@ -260,7 +266,8 @@ fn identity_xattrs_cannot_be_changed() {
     };
     let before = (Ok(FILE.to_vec()), Err(Errno::NODATA));
     assert_eq!(attributes(), before);
-    let (gfid, own_name) = (FILE, brick::gfid2path(&ROOT, b"file").0);
+    let gfid = FILE;
+    let own_name = brick::gfid2path(&ROOT, b"file").0;
     for key in [brick::GFID, brick::VOLUME_ID, own_name.as_str()] {
         let values = || Dict::from_iter([(key.as_bytes(), Value::Binary(OTHER.to_vec().into()))]);
         let _ =
@@ -332,7 +339,8 @@ fn keys_outside_the_known_spaces_reach_nothing() {
     let pathinfo = read_text(&mut client, FILE, "glusterfs.pathinfo").expect("a pathinfo value");
     assert!(pathinfo.ends_with(&format!("{}/file>", test_brick.name)), "{pathinfo}");
     // A forged gfid2path xattr does not make the brick access that path.
-    let (key, lie) = ("trusted.gfid2path.0", format!("{}/../outside/secret", uuid::Uuid::from_bytes(ROOT)));
+    let key = "trusted.gfid2path.0";
+    let lie = format!("{}/../outside/secret", uuid::Uuid::from_bytes(ROOT));
     rustix::fs::setxattr(
         PathBuf::from(&test_brick.name).join("file"),
         key,

@@ -109,7 +109,8 @@ fn origin(local: &LocalServer, volume_id: Uuid, brick: &Brick, has_entries: bool
 /// This server's brick of the volume `owner` whose directory is `root`.
 fn find_alias(local: &LocalServer, owner: Uuid, root: &Path) -> Option<String> {
     let inode = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
-    let (pool, wanted) = (local.pool(), inode(root)?);
+    let pool = local.pool();
+    let wanted = inode(root)?;
     let volume = pool.volumes.iter().find(|volume| volume.id == owner)?;
     local.bricks(volume).find(|brick| inode(Path::new(&brick.path)) == Some(wanted)).map(Brick::to_string)
 }

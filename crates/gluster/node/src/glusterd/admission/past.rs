@@ -64,7 +64,8 @@ pub struct Past {
 
 impl Past {
     pub fn read(path: &str) -> io::Result<Self> {
-        let (root, until) = (Path::new(path), Instant::now() + SCAN_TIMEOUT);
+        let root = Path::new(path);
+        let until = Instant::now() + SCAN_TIMEOUT;
         let mut past = Self {
             has_entries: has_entries(root)?,
             files: sample(root)?,
@@ -115,7 +116,9 @@ impl Past {
 }
 
 fn sample(root: &Path) -> io::Result<Files> {
-    let (mut directories, mut found, mut count) = (VecDeque::from([root.to_owned()]), Files::None, 0);
+    let mut directories = VecDeque::from([root.to_owned()]);
+    let mut found = Files::None;
+    let mut count = 0;
     while let Some(directory) = directories.pop_front() {
         for entry in std::fs::read_dir(&directory)? {
             let entry = entry?;

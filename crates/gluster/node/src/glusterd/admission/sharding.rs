@@ -40,7 +40,8 @@ impl ShardedFiles {
             };
             for entry in entries {
                 let entry = entry?;
-                let (name, path) = (entry.file_name(), entry.path());
+                let name = entry.file_name();
+                let path = entry.path();
                 if directory == shards && shard::base_of(name.as_encoded_bytes()).is_some()
                     || rustix::fs::lgetxattr(&path, shard::BLOCK_SIZE, &mut [0_u8; 0]).is_ok()
                 {

@@ -57,7 +57,8 @@ impl BrickChanges {
         force: bool,
         invocation: Invocation,
     ) -> Result<Option<String>, Refusal> {
-        let (volume, leaving) = (pool.volume(&name)?, [brick(pool, &name, old)?]);
+        let volume = pool.volume(&name)?;
+        let leaving = [brick(pool, &name, old)?];
         let is_reset = *old == new;
         let bricks = resolve::bricks(pool, self.local.id, &[new])?;
         let change = Change::ReplaceBrick {
@@ -110,7 +111,8 @@ impl BrickChanges {
         force: bool,
         loss: DataLoss,
     ) -> Result<Option<String>, Refusal> {
-        let (volume, only_copy) = (pool.volume(name)?, brick(pool, name, &spec)?);
+        let volume = pool.volume(name)?;
+        let only_copy = brick(pool, name, &spec)?;
         if is_reinstated && loss == DataLoss::Refused {
             return Refusal::new(format!(
                 "Another directory has served as {only_copy} since this one did, and the volume would lack what was written to \
@@ -193,7 +195,8 @@ impl BrickChanges {
         spec: &BrickSpec,
         invocation: Invocation,
     ) -> Result<(), Refusal> {
-        let (volume, leaving) = (pool.volume(name)?, [brick(pool, name, spec)?]);
+        let volume = pool.volume(name)?;
+        let leaving = [brick(pool, name, spec)?];
         let request = PeerRequest::StopBrick { volume: name.to_owned(), path: spec.path.clone() };
         let stop = || self.servers.order(leaving[0].server, &spec.host, request, Phase::PreValidation);
         // Without replicas the brick does not become a heal sink, so it keeps its files.

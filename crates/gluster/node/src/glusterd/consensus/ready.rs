@@ -20,7 +20,8 @@ impl RaftDriver {
             let check = StepCheck::begin(self.node.store(), &ready);
             self.send(ready.take_messages());
             self.record_read_indices(ready.read_states());
-            let (mut changes, mut outcomes) = (Vec::new(), Outcomes::new());
+            let mut changes = Vec::new();
+            let mut outcomes = Outcomes::new();
             let has_snapshot = !ready.snapshot().get_metadata().get_conf_state().voters.is_empty();
             if has_snapshot {
                 self.proposals.lose_track();

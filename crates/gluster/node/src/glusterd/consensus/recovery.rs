@@ -73,8 +73,8 @@ impl RaftStorage {
         let mut storage =
             latest.ok_or_else(|| Refusal("the pool's membership is changing: try again".into()))?;
         let voters = storage.voters().len();
-        let (have, needed) =
-            (storage.voters().iter().filter(|voter| answered.contains(voter)).count(), voters.div_ceil(2));
+        let have = storage.voters().iter().filter(|voter| answered.contains(voter)).count();
+        let needed = voters.div_ceil(2);
         if have < needed {
             return Refusal::new(format!(
                 "a server that has lost its configuration needs it from {needed} of the pool's {voters} servers, and gets it from \

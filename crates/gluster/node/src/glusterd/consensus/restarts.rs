@@ -59,7 +59,8 @@ fn restart_alone(path: &Path, id: Uuid) -> Arc<Pool> {
 #[test]
 fn a_server_that_restarts_alone_knows_committed_changes() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (a, b) = (Uuid::new_v4(), Uuid::new_v4());
+    let a = Uuid::new_v4();
+    let b = Uuid::new_v4();
     let path = |id: Uuid| directory.path().join(id.to_string());
     let servers = Servers::default();
     let begin = |id: Uuid, storage: RaftStorage| {

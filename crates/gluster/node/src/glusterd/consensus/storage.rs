@@ -226,7 +226,8 @@ impl RaftStorage {
     /// Enters the Raft term `term` as if this server had already voted in it, because the log that it lost
     /// may have recorded such a vote.
     pub(super) const fn resume_in_term(&mut self, term: u64) {
-        (self.hard_state.term, self.hard_state.vote) = (term, self.raft_id);
+        self.hard_state.term = term;
+        self.hard_state.vote = self.raft_id;
     }
 
     /// Applies a committed change to the configuration. [`RaftStorage::applied_to`] must follow.

@@ -52,7 +52,9 @@ impl GeoAdmin {
                     .with_context(|| format!("{secondary} is not a valid secondary url."))?;
                 let settings =
                     ssh_port.map(|port| ("ssh-port".to_owned(), port.to_string())).into_iter().collect();
-                let (id, state, origin) = (Uuid::new_v4(), SessionState::Created, SessionOrigin::Filled);
+                let id = Uuid::new_v4();
+                let state = SessionState::Created;
+                let origin = SessionOrigin::Filled;
                 let session = Session {
                     id,
                     primary,

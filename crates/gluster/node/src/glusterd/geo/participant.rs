@@ -232,8 +232,8 @@ impl GeoParticipant {
                 subject.raise_for(&condition::SETTING_UNSUPPORTED, &key, reason);
             }
             let Some(progress) = self.progress.lock().get(&session.id).cloned() else { continue };
-            let (name, lag_s) =
-                (session.secondary.to_string(), now_s().saturating_sub(progress.behind_since_s));
+            let name = session.secondary.to_string();
+            let lag_s = now_s().saturating_sub(progress.behind_since_s);
             let labels = [("secondary", name.as_str())];
             subject.set(&format!("geo_replication.{name}"), format!("{lag_s} s behind"));
             subject.measure_with(&metric::GEO_LAG, &labels, lag_s);

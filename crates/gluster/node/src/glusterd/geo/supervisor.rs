@@ -54,7 +54,8 @@ impl GeoSupervisor {
 
     /// Never returns.
     pub fn supervise(self: Arc<Self>) {
-        let (mut running, mut heard) = (HashMap::<Uuid, Running>::new(), HashMap::<Uuid, Instant>::new());
+        let mut running = HashMap::<Uuid, Running>::new();
+        let mut heard = HashMap::<Uuid, Instant>::new();
         let mut had_majority = Instant::now();
         loop {
             threads::sleep(INTERVAL);
@@ -112,8 +113,11 @@ impl GeoSupervisor {
 
     /// The next round tries again if no thread can be started.
     fn start(self: &Arc<Self>, session: &Session) -> Option<Running> {
-        let (name, is_cancelled) = (session.name(), Arc::new(AtomicBool::new(false)));
-        let (supervisor, session, flag) = (Arc::clone(self), session.clone(), Arc::clone(&is_cancelled));
+        let name = session.name();
+        let is_cancelled = Arc::new(AtomicBool::new(false));
+        let supervisor = Arc::clone(self);
+        let session = session.clone();
+        let flag = Arc::clone(&is_cancelled);
         let builder = std::thread::Builder::new().name("geo-replication".into()).stack_size(STACK_BYTES);
         let thread = builder.spawn(move || Worker::new(supervisor, session, flag).run()).ok()?;
         Some(Running { name, is_cancelled, thread, has_overlapped: false })

@@ -67,7 +67,9 @@ impl Worker {
         while !self.is_cancelled() {
             let outcome = self.round();
             let fault = outcome.as_ref().err().map(|error| format!("{error:#}"));
-            if let Some(why) = fault.as_ref().filter(|_| fault != self.progress.fault && !self.is_cancelled())
+            if let Some(why) = fault.as_ref()
+                && fault != self.progress.fault
+                && !self.is_cancelled()
             {
                 tracing::warn!(
                     "geo-replication of {} to {} is faulty: {why}",
@@ -121,10 +123,12 @@ impl Worker {
         if self.link.as_mut().is_some_and(|link| link.is_current(volfile) && link.check_available().is_ok()) {
             return Ok(());
         }
-        (self.link, self.progress.gateway) = (None, None);
+        self.link = None;
+        self.progress.gateway = None;
         self.replicator.rewind();
         let link = self.gateways.open(&self.session, volfile)?;
-        (self.progress.gateway, self.progress.fault) = (Some(link.gateway.clone()), None);
+        self.progress.gateway = Some(link.gateway.clone());
+        self.progress.fault = None;
         self.link = Some(link);
         Ok(())
     }

@@ -20,7 +20,8 @@ impl PeerAdmin {
     /// Handles a request from a server that has lost its state and wants to rejoin the trusted pool. The
     /// request is not authenticated, so only the caller's address and port can be trusted.
     pub fn handle_rejoin_request(&self, request: RejoinRequest, caller: SocketAddr) -> RejoinReply {
-        let (pool, address) = (self.local.pool(), caller.ip().to_canonical());
+        let pool = self.local.pool();
+        let address = caller.ip().to_canonical();
         let is_open = self.consensus.is_member() && !pool.is_handed_back;
         let Some(peer) = pool.peer(request.id).filter(|peer| is_open && peer.id != self.local.id) else {
             return RejoinReply::NotMissed;
@@ -111,7 +112,8 @@ impl PeerAdmin {
         if !self.consensus.is_member() || self.local.pool().is_handed_back {
             return Ok(false);
         }
-        let (has_secret, roster) = (self.is_reachable(peer), self.roster(None));
+        let has_secret = self.is_reachable(peer);
+        let roster = self.roster(None);
         if has_secret && roster.voters.contains(&peer.id) {
             return Ok(false);
         }

@@ -151,8 +151,8 @@ mod tests {
     #[test]
     fn calls_need_the_secret_and_cannot_be_replayed() {
         let secret = Secret::new();
-        let (mut caller, mut server) =
-            (SessionAuth::new(&secret, b"a", b"b", None), SessionAuth::new(&secret, b"a", b"b", None));
+        let mut caller = SessionAuth::new(&secret, b"a", b"b", None);
+        let mut server = SessionAuth::new(&secret, b"a", b"b", None);
         assert!(caller.verify_proof(&server.proof()));
         let tag = caller.sign_call(4, b"question");
         let mut other = server.clone();

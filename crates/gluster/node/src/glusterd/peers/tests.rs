@@ -18,7 +18,9 @@ fn serve(mut stream: TcpStream, secret: &Secret, calls: &Sender<u32>, unknown: O
     while let Ok(record) = gluster_rpc::client::receive(&mut stream) {
         let mut from = Reader::new(&record);
         let Ok(Message::Call(call)) = Message::read(&mut from) else { panic!("not a call") };
-        let (procedure, parts, mut results) = (call.procedure.2, read_parts(from).unwrap(), Vec::new());
+        let procedure = call.procedure.2;
+        let parts = read_parts(from).unwrap();
+        let mut results = Vec::new();
         calls.send(procedure).unwrap();
         let mut outcome = Ok(());
         match (procedure, unknown) {
@@ -44,11 +46,14 @@ fn serve(mut stream: TcpStream, secret: &Secret, calls: &Sender<u32>, unknown: O
 /// Returns a route to a new server, the caller's TLS directory, and the procedures that arrive. The server answers
 /// other procedures with `unknown`, or else closes the connection.
 fn start(secret: Secret, unknown: Option<AcceptError>) -> (Route, TempDir, Receiver<u32>) {
-    let (listener, directory) = (TcpListener::bind("127.0.0.1:0").unwrap(), tempfile::tempdir().unwrap());
-    let (to, (sender, calls)) = (listener.local_addr().unwrap(), channel());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let to = listener.local_addr().unwrap();
+    let (sender, calls) = channel();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
-            let (secret, sender) = (secret.clone(), sender.clone());
+            let secret = secret.clone();
+            let sender = sender.clone();
             std::thread::spawn(move || serve(stream.unwrap(), &secret, &sender, unknown));
         }
     });

@@ -149,7 +149,8 @@ impl Comparison<'_> {
     fn run(mut self, invocation: Invocation) -> Result<Vec<Name>, Interruption> {
         let mut from = Position::start();
         loop {
-            let (volume, path) = (self.volume.name.clone(), self.leaving.path.clone());
+            let volume = self.volume.name.clone();
+            let path = self.leaving.path.clone();
             let PeerReply::Names(page) =
                 self.request(self.leaving, PeerRequest::ListNames { volume, path, from })?
             else {
@@ -258,7 +259,8 @@ mod tests {
 
     #[test]
     fn a_replica_needs_a_whole_copy_or_a_recorded_change() {
-        let (own, absent) = (file(7, 9), Finding::default());
+        let own = file(7, 9);
+        let absent = Finding::default();
         let directory = BrickInode { file_type: libc::S_IFDIR, ..own };
         for (leaving, others, verdict) in [
             (own, vec![has(own)], Dispensable),
@@ -283,7 +285,8 @@ mod tests {
 
     #[test]
     fn a_fragment_is_needed_only_if_it_completes_a_file() {
-        let (own, absent) = (file(7, 512), Finding::default());
+        let own = file(7, 512);
+        let absent = Finding::default();
         assert_eq!(judge(&own, &[has(own), has(own)], 2), Dispensable);
         assert_eq!(judge(&own, &[has(own), absent], 2), Needed);
         assert_eq!(judge(&own, &[absent, absent], 2), Dispensable);

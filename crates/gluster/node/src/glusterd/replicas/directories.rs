@@ -63,7 +63,8 @@ impl ReplicaSafety {
         found: Vec<Option<Inspection>>,
         loss: DataLoss,
     ) -> Result<Inheritance, Refusal> {
-        let (servers, is_redundant) = (Arc::clone(&self.servers), new.geometry.set_size() > 1);
+        let servers = Arc::clone(&self.servers);
+        let is_redundant = new.geometry.set_size() > 1;
         let may_have_old_servers = self.local.pool().protocol() == 0;
         let pasts = parallel::map(new.bricks.iter().cloned().zip(found), move |(brick, found)| {
             if found.as_ref().is_some_and(|found| found.contents().origin == Origin::Blank) {

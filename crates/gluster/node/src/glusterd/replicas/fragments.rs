@@ -127,7 +127,8 @@ impl ReplicaSafety {
             self.check_page(volume, &staying, page, needed)?;
             let mut next: BTreeSet<Uuid> = BTreeSet::new();
             for brick in set.iter().filter(|one| one.inspection().is_some()).map(|one| one.brick) {
-                let (volume, path) = (volume.name.clone(), brick.path.clone());
+                let volume = volume.name.clone();
+                let path = brick.path.clone();
                 match self
                     .servers
                     .request(brick.server, PeerRequest::DirtyInodes { volume, path, after: last })
@@ -158,7 +159,8 @@ impl ReplicaSafety {
             let mut by_inode = vec![Vec::new(); gfids.len()];
             examples.clear();
             for brick in staying {
-                let (volume, path) = (volume.name.clone(), brick.path.clone());
+                let volume = volume.name.clone();
+                let path = brick.path.clone();
                 let request = PeerRequest::Fragments { volume, path, gfids: gfids.clone() };
                 let Ok(PeerReply::Fragments { fragments, paths }) =
                     self.servers.request(brick.server, request)
@@ -193,7 +195,8 @@ mod tests {
 
     #[test]
     fn fragments_count_only_beside_equal_ones() {
-        let (new, old) = (Present([2, 2], 9), Present([1, 2], 9));
+        let new = Present([2, 2], 9);
+        let old = Present([1, 2], 9);
         assert!(is_readable(&[new, new], 2) && is_readable(&[old, new, new, new, new], 4));
         assert!(is_readable(&[Absent, Absent], 2), "a deleted file");
         for other in [old, Present([2, 2], 8), Present([2 | HEALING, 2], 9), Absent, Damaged] {

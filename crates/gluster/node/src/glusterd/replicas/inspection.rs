@@ -52,7 +52,8 @@ impl PendingHeals {
 
     /// The number of files, with the examples.
     pub fn describe(&self) -> String {
-        let (files, more) = (count(self.count, "file"), self.count > self.examples.len() as u64);
+        let files = count(self.count, "file");
+        let more = self.count > self.examples.len() as u64;
         match &self.examples[..] {
             [] => files,
             paths => format!("{files} ({}{})", paths.join(", "), if more { ", ..." } else { "" }),
@@ -270,7 +271,8 @@ fn has_only_unknown_entries(root: &Path) -> io::Result<bool> {
 /// Resolves a directory's gfid to its path below the root. Returns `None` for other file types. Follows the
 /// handles itself, because the kernel stops after 40 links.
 fn directory_path(root: &Path, gfid: &Gfid) -> Option<PathBuf> {
-    let (mut names, mut at) = (Vec::new(), *gfid);
+    let mut names = Vec::new();
+    let mut at = *gfid;
     while at != ROOT {
         let target = std::fs::read_link(root.join(handle(&at))).ok()?;
         let parent = Uuid::try_parse_ascii(target.parent()?.file_name()?.as_bytes()).ok()?;
@@ -285,7 +287,8 @@ fn directory_path(root: &Path, gfid: &Gfid) -> Option<PathBuf> {
 
 /// One of a file's paths below the root, if `storage.gfid2path` has recorded it.
 fn file_path(root: &Path, file: &Path) -> Option<PathBuf> {
-    let (mut keys, mut value) = ([0_u8; 4096], [0_u8; 512]);
+    let mut keys = [0_u8; 4096];
+    let mut value = [0_u8; 512];
     let len = rustix::fs::llistxattr(file, &mut keys).ok()?;
     let key = keys[..len].split(|byte| *byte == 0).find(|key| key.starts_with(GFID2PATH.as_bytes()))?;
     let len = rustix::fs::lgetxattr(file, key, &mut value).ok()?;

@@ -32,7 +32,9 @@ impl Inspector {
 
     /// Reads the heal state of all bricks of a replica set from their servers, in parallel.
     pub fn inspect<'a>(&self, volume: &Volume, set: &'a [Brick]) -> Vec<Replica<'a>> {
-        let (own, asked, bricks) = (self.clone(), volume.clone(), set.to_vec());
+        let own = self.clone();
+        let asked = volume.clone();
+        let bricks = set.to_vec();
         let found = parallel::map(0..set.len(), move |index| own.presence(&asked, &bricks[index], &bricks));
         let replica =
             |(index, (brick, presence))| Replica { brick, is_arbiter: volume.is_arbiter(index), presence };
@@ -46,7 +48,8 @@ impl Inspector {
         volume_id: Uuid,
         bricks: Vec<Brick>,
     ) -> Vec<Option<Inspection>> {
-        let (own, volume) = (self.clone(), volume.to_owned());
+        let own = self.clone();
+        let volume = volume.to_owned();
         parallel::map(bricks, move |brick| {
             match own.request_inspection(&volume, volume_id, &brick, Vec::new()) {
                 Ok(PeerReply::Inspection(found)) => Some(found),

@@ -160,7 +160,8 @@ impl Lister<'_> {
         let mut entries = Dir::read_from(&directory.0)?;
         entries.seek(self.page.next.offsets.last().copied().unwrap_or_default())?;
         for entry in entries {
-            let (entry, position) = (entry?, &mut self.page.next);
+            let entry = entry?;
+            let position = &mut self.page.next;
             position.offsets.pop();
             position.offsets.push(entry.offset());
             let name = entry.file_name().to_bytes();
@@ -244,7 +245,9 @@ mod tests {
         std::os::unix::fs::symlink("/", root.path().join("c/out")).unwrap();
         expected.insert("c/out".to_owned());
 
-        let (mut listed, mut position, mut pages) = (BTreeSet::new(), Position::start(), 0);
+        let mut listed = BTreeSet::new();
+        let mut position = Position::start();
+        let mut pages = 0;
         while !position.is_end() {
             let page = list(root.path(), position);
             for (path, _) in page.names {
@@ -252,7 +255,8 @@ mod tests {
                 assert!(path.rsplit_once('/').is_none_or(|(parent, _)| listed.contains(parent)), "{path}");
                 assert!(listed.insert(path));
             }
-            (position, pages) = (page.next, pages + 1);
+            position = page.next;
+            pages += 1;
         }
         assert!(pages > 1);
         assert_eq!(listed, expected);

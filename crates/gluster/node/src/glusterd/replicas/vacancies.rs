@@ -34,7 +34,8 @@ pub fn check_not_outvoted(volume: &Volume, set: &[Replica<'_>]) -> Result<(), Re
         let own = set.iter().filter(|one| one.inspection().is_some_and(|it| it.has_entries == has_entries));
         own.map(|one| one.brick.to_string()).collect()
     };
-    let (filled, empty) = (names(true), names(false));
+    let filled = names(true);
+    let empty = names(false);
     if filled.is_empty() || set.len() - empty.len() >= needed {
         return Ok(());
     }

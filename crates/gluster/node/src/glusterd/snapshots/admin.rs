@@ -199,7 +199,9 @@ impl SnapshotAdmin {
         self.copying.run(&order, |bricks| {
             let mut volume = store::snapshot_volume(origin, id, bricks, pool.release());
             volume.state = if is_activated { VolumeState::Started } else { VolumeState::Stopped };
-            let (name, id, origin) = (name.clone(), random::uuid(), origin.name.clone());
+            let name = name.clone();
+            let id = random::uuid();
+            let origin = origin.name.clone();
             SnapshotChange::Create(Box::new(Snapshot {
                 name,
                 id,

@@ -210,7 +210,8 @@ impl Copying {
         order: &Order<'_>,
         finish: impl FnOnce(Vec<Brick>) -> SnapshotChange,
     ) -> Result<(), Refusal> {
-        let (source, id) = (order.source, order.id);
+        let source = order.source;
+        let id = order.id;
         let job = Job { servers: &self.servers, source, stand_ins: order.stand_ins, id };
         self.proposer
             .check_readable_by_all(&self.local.pool(), &Change::Snapshot(SnapshotChange::Abandon { id }))?;

@@ -69,7 +69,9 @@ impl SnapshotDaemons {
             && attempts.get(name).is_none_or(|last| last.elapsed() > START_INTERVAL)
         {
             let is_first = attempts.insert(name.to_owned(), Instant::now()).is_none();
-            if let Some(error) = self.start(name).err().filter(|_| is_first) {
+            if let Some(error) = self.start(name).err()
+                && is_first
+            {
                 tracing::warn!("GlusterFS's clients get no snapshot directory in {name}: {error}");
             }
         }
@@ -77,9 +79,11 @@ impl SnapshotDaemons {
     }
 
     fn start(&self, volume: &str) -> io::Result<()> {
-        let (settings, mut command) = (&self.local.settings, self.processes.original_glusterfsd()?);
-        let (port, pid_file, logs) =
-            (self.processes.free_port()?, self.pid_file(volume), settings.logs.join("snaps").join(volume));
+        let settings = &self.local.settings;
+        let mut command = self.processes.original_glusterfsd()?;
+        let port = self.processes.free_port()?;
+        let pid_file = self.pid_file(volume);
+        let logs = settings.logs.join("snaps").join(volume);
         [&logs, &settings.run.join("vols").join(volume)].into_iter().try_for_each(fs::create_dir_all)?;
         let server = settings.bind.map_or_else(|| "localhost".to_owned(), |address| address.to_string());
         command.args([

@@ -28,7 +28,9 @@ pub enum Finding {
 
 /// Examines a brick's root and a sample of its files. A logical volume is not mounted for this.
 pub fn glance(snapshot: &Snapshot, brick: &Brick, listing: &Listing) -> Option<String> {
-    if let Some(copy) = brick.logical_volume.as_deref().filter(|_| !lvm::is_mounted(brick)) {
+    if let Some(copy) = brick.logical_volume.as_deref()
+        && !lvm::is_mounted(brick)
+    {
         return listing.require(copy).err().and_then(|why| BrickCondition::Lost(format!("{why:#}")).fault());
     }
     let mut directories = 0..SAMPLE_SIZE;

@@ -44,7 +44,8 @@ impl Housekeeping {
     /// Never returns.
     pub fn remove_unused_bricks(&self) {
         // When a coordinator last answered, or a removal last failed.
-        let (mut heard, mut failed) = (HashMap::<Uuid, Instant>::new(), HashMap::<Uuid, Instant>::new());
+        let mut heard = HashMap::<Uuid, Instant>::new();
+        let mut failed = HashMap::<Uuid, Instant>::new();
         let mut attempts = HashMap::<Uuid, u32>::new();
         loop {
             threads::sleep(INTERVAL);

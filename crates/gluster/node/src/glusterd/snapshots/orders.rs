@@ -102,19 +102,20 @@ impl SnapshotOrders {
         }
         let [volume, name] =
             [&order.volume, &order.name].map(|text| String::from_utf8_lossy(text).into_owned());
-        let (wish, mut desk) = (Wish { volume, name, is_wanted: order.is_wanted != 0 }, self.desk.lock());
+        let wish = Wish { volume, name, is_wanted: order.is_wanted != 0 };
+        let mut desk = self.desk.lock();
         let failed = desk.failures.iter().position(|(other, _)| *other == wish);
         if let Some((_, why)) = failed.and_then(|at| desk.failures.remove(at)) {
             return reply(state::FAILED, why);
         }
-        if let Some(answer) = wish
-            .answer(&self.local.pool())
-            .filter(|_| desk.running.as_ref().is_none_or(|it| it.name != wish.name))
+        if let Some(answer) = wish.answer(&self.local.pool())
+            && desk.running.as_ref().is_none_or(|it| it.name != wish.name)
         {
             return answer;
         }
         if desk.running.is_none() {
-            let (orders, job) = (Arc::clone(self), wish.clone());
+            let orders = Arc::clone(self);
+            let job = wish.clone();
             if let Err(error) = threads::spawn_named("snapshot-order", move || orders.work(job)) {
                 return reply(state::FAILED, error.to_string());
             }
@@ -150,7 +151,8 @@ impl SnapshotOrders {
     }
 
     fn carry_out(&self, wish: &Wish) -> anyhow::Result<()> {
-        let (pool, name) = (self.local.pool(), wish.name.clone());
+        let pool = self.local.pool();
+        let name = wish.name.clone();
         if wish.is_wanted && pool.snapshot(&name).is_err() {
             self.admin.create(&pool, &name, &wish.volume, false, Some("For a claim in Kubernetes".into()))?;
         }

@@ -298,7 +298,8 @@ impl Participant {
     }
 
     fn plan(&self, source: &Source, id: Uuid) -> Vec<BrickPlan> {
-        let (id, run) = (id.simple(), &self.local.settings.run);
+        let id = id.simple();
+        let run = &self.local.settings.run;
         let run = std::fs::canonicalize(run).unwrap_or_else(|_| run.clone());
         let plan = |(position, brick): (usize, &Brick)| {
             let running = source.processes.brick(&source.volume.name, brick);

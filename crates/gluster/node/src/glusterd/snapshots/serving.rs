@@ -216,8 +216,11 @@ impl SnapshotServing {
 
     /// The snapshot's own `info` comes last, so that it implies the other files.
     fn write(&self, snapshot: &Snapshot, pool: &Pool) -> io::Result<()> {
-        let (volume, settings, release) = (&snapshot.volume, self.settings(snapshot), pool.release());
-        let (name, directory) = (&volume.name, settings.volume_directory(&volume.name));
+        let volume = &snapshot.volume;
+        let settings = self.settings(snapshot);
+        let release = pool.release();
+        let name = &volume.name;
+        let directory = settings.volume_directory(&volume.name);
         fs::create_dir_all(directory.join("bricks"))?;
         self.mark_known(snapshot)?;
         store_writer::write_limits(&directory, volume)?;
@@ -226,8 +229,8 @@ impl SnapshotServing {
             store_files::write_if_changed(&path, &volgen::snapshot_client(snapshot, trust, release))?;
         }
         let served: Volume = store::served_volume(snapshot);
-        let (working_directory, bind) =
-            (settings.directory.to_string_lossy(), settings.bind.map(|it| it.to_string()));
+        let working_directory = settings.directory.to_string_lossy();
+        let bind = settings.bind.map(|it| it.to_string());
         let context = BrickContext {
             directory: &working_directory,
             shared_bricks: 1,
@@ -242,7 +245,8 @@ impl SnapshotServing {
             if has_changed && brick.server == self.local.id {
                 self.apply_volfile(snapshot, brick);
             }
-            let (path, real_path) = (settings.brick_store(name, brick), brick.path.clone());
+            let path = settings.brick_store(name, brick);
+            let real_path = brick.path.clone();
             if !path.exists() {
                 let local =
                     store::LocalBrickInfo { real_path, mount_directory: "/".into(), ..Default::default() };

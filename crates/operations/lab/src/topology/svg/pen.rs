@@ -51,8 +51,10 @@ impl Pen {
 
     /// Draws a cylinder, the usual symbol for a disk.
     pub fn cylinder(&mut self, class: &str, x: i32, y: i32, width: i32, height: i32) {
-        let (rx, ry) = (width / 2, 4);
-        let (upper, side) = (y + ry, height - 2 * ry);
+        let rx = width / 2;
+        let ry = 4;
+        let upper = y + ry;
+        let side = height - 2 * ry;
         let _ = writeln!(
             self.body,
             "<path class=\"{class}\" d=\"M{x} {upper}a{rx} {ry} 0 0 1 {width} 0v{side}a{rx} {ry} 0 0 1 -{width} 0z\
@@ -73,7 +75,8 @@ impl Pen {
 
     /// Returns the complete SVG document.
     pub fn finish(self, width: i32, height: i32, title: &str) -> String {
-        let (title, body) = (escaped(title), self.body);
+        let title = escaped(title);
+        let body = self.body;
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
              viewBox=\"0 0 {width} {height}\" role=\"img\">\n<title>{title}</title>\n<style>\n{STYLE}</style>\n\

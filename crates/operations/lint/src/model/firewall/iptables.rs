@@ -85,7 +85,8 @@ fn load(firewall: &mut Firewall, document: &Document) {
 /// Parses the options of an iptables rule into its match conditions and its verdict on matching packets.
 /// Returns `None` for a rule without a verdict, such as one that only logs.
 fn rule(words: &[&str]) -> Option<(Vec<Condition>, Verdict)> {
-    let (mut conditions, mut target) = (Vec::new(), None);
+    let mut conditions = Vec::new();
+    let mut target = None;
     for option in words.chunk_by(|word, next| *word == "!" || !(next.starts_with('-') || *next == "!")) {
         let values: Vec<_> = option.iter().skip(1).flat_map(|value| value.split(',')).collect();
         conditions.extend(match (option[0], &values[..]) {

@@ -40,7 +40,9 @@ impl Reader<'_> {
         if !self.files.insert(document.file.clone()) || self.files.len() > FILES_MAX {
             return None;
         }
-        let (mut words, mut start, mut depth) = (Vec::<String>::new(), 0, 0_usize);
+        let mut words = Vec::<String>::new();
+        let mut start = 0;
+        let mut depth = 0_usize;
         for token in regex!(r##"#.*|\\\n|"[^"\n]*"|[{};,\n]|[^{};,\n \t"#]+"##).find_iter(&document.text) {
             let is_block = words.first().is_some_and(|first| BLOCKS.contains(&first.as_str()));
             match token.as_str() {

@@ -6,7 +6,8 @@ use crate::lockstep;
 /// The primary's site returns with unsent changes, after the secondary has taken its place.
 pub fn halts_after_a_failover(implementation: Implementation) -> anyhow::Result<()> {
     let sites = Sites::start(&[Lockstep], implementation, "", &[])?;
-    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let pool = sites.pool();
+    let secondary = sites.secondary();
     change(&sites, "echo first >file")?;
     sites.begin()?;
     sites.check_arrival()?;
@@ -63,7 +64,8 @@ pub fn lost_disk() -> anyhow::Result<()> {
 pub fn disk_lost_early() -> anyhow::Result<()> {
     const COUNT: &str = "find /srv/b?/* /srv/b?/.lockstep-geo-kept -type f -size +0 2>/dev/null | wc -l";
     let sites = Sites::start(&[Lockstep], Lockstep, "", &[])?;
-    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let pool = sites.pool();
+    let secondary = sites.secondary();
     change(&sites, "for n in $(seq 1000); do echo $n >$n; done")?;
     sites.begin()?;
     pool.wait_for(secondary, &format!("[ $({COUNT}) -gt 100 ]"))?;
@@ -184,7 +186,8 @@ pub fn ignored_deletes() -> anyhow::Result<()> {
 /// A failback sets a directory aside, the administrator recovers it, and the next session copies it.
 pub fn sharded_extras() -> anyhow::Result<()> {
     let sites = Sites::start(&[Lockstep], Lockstep, "", SHARDS)?;
-    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let pool = sites.pool();
+    let secondary = sites.secondary();
     let sum = change(&sites, "mkdir d; head -c 10M /dev/urandom >d/image; cksum <d/image")?;
     let back = "gluster --mode=script volume geo-replication s gluster-00-servers::v";
     pool.run(

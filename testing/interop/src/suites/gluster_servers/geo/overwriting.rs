@@ -14,7 +14,8 @@ fn secondary_sum(sites: &Sites) -> anyhow::Result<String> {
 /// The file is too large for a stand-in. The primary's site fails when the first of its new bytes have arrived.
 pub fn large_file() -> anyhow::Result<()> {
     let sites = Sites::start(&[Lockstep], Lockstep, "", &[])?;
-    let (pool, secondary) = (sites.pool(), sites.secondary());
+    let pool = sites.pool();
+    let secondary = sites.secondary();
     change(&sites, "echo old >file; truncate -s 100M file")?;
     sites.begin()?;
     sites.await_checkpoint(0, &sites.command())?;

@@ -32,7 +32,8 @@ impl Sites {
         geometry: &str,
         options: &[&str],
     ) -> anyhow::Result<Self> {
-        let (pool, count) = (Pool::start(&[primary, &[secondary]].concat())?, primary.len());
+        let pool = Pool::start(&[primary, &[secondary]].concat())?;
+        let count = primary.len();
         pool.join(count)?;
         pool.start_sshd(count + 1)?;
         let bricks: String = (0..2 * count)

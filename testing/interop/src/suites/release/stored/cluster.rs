@@ -55,7 +55,8 @@ pub fn await_services(node: Server<'_>, services: &str) {
 }
 
 fn write(site: &Site, _old: &Path) {
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     cluster::configure(site);
     cluster::start_all(site);
     a.run(&format!(
@@ -86,7 +87,8 @@ END
 }
 
 fn check(site: &Site) {
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     let stored = site.servers().map(last_view).max().expect("three servers");
     assert!(stored >= 6, "the stored views end at {stored}");
     cluster::start_all(site);
@@ -122,7 +124,8 @@ END"
 }
 
 fn check_unsupported(site: &Site) {
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     for node in [a, b] {
         node.run(&format!("sed -i '{STILL_UNSUPPORTED}' /var/lib/pacemaker/cib/cib.xml"));
     }

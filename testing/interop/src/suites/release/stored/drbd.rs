@@ -30,7 +30,8 @@ fn write_block((word, offset_mib): (&str, u32)) -> String {
 }
 
 fn write(site: &Site, old: &Path) {
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     drbd::configure(site, 0, DISK_MIB, "");
     drbd::create(site);
     a.run(&format!("drbdadm primary r0; {}", write_block(REPLICATED)));
@@ -49,7 +50,8 @@ fn write(site: &Site, old: &Path) {
 }
 
 fn check(site: &Site) {
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     drbd::configure(site, 0, DISK_MIB, "");
     for server in site.servers() {
         restore_disk(server);

@@ -50,7 +50,8 @@ fn check(site: &Site) {
 }
 
 fn write_shared(site: &Site, _old: &Path) {
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     gfs2::create(site);
     gfs2::mount(site, a);
     gfs2::mount(site, b);

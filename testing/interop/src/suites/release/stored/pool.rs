@@ -31,7 +31,8 @@ const IDENTITY: &str = "cd /var/lib/glusterd; cat glusterd.info; sha256sum locks
 pub const STORE: &str = "cd /var/lib/glusterd/vols; grep -r '' */info | sort";
 
 fn write(site: &Site, _old: &Path) {
-    let (a, c) = (site.server("a"), site.server("c"));
+    let a = site.server("a");
+    let c = site.server("c");
     site.all("mkdir /bricks; glusterd");
     a.run(&format!("gluster peer probe b; gluster peer probe c; {CREATE}"));
     // More changes than the log keeps, so that it has a snapshot as well as entries.
@@ -66,7 +67,8 @@ fn write(site: &Site, _old: &Path) {
 }
 
 fn check(site: &Site) {
-    let (a, c) = (site.server("a"), site.server("c"));
+    let a = site.server("a");
+    let c = site.server("c");
     c.run("cd /bricks/data; test -e empty; test ! -e late");
     site.all("glusterd");
     for volume in ["data", "spread"] {

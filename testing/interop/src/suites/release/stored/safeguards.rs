@@ -147,7 +147,8 @@ fn await_checkpoint(primary: Server<'_>) {
 }
 
 fn write_session(site: &Site, _old: &Path) {
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     site.allow_ssh();
     site.all("mkdir /bricks; glusterd");
     create(a, "data", "a:/bricks/data", 1);
@@ -164,7 +165,8 @@ fn write_session(site: &Site, _old: &Path) {
 }
 
 fn check_session(site: &Site) {
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     b.run("cd /bricks/copy/tree; test -e empty; test ! -e late");
     site.all(&format!(
         "rm -rf /root/.ssh /etc/ssh/ssh_host_*; tar -C / -xf {RECORDED}/ssh.tar; {START_SSHD}; glusterd"

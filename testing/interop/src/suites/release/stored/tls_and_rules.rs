@@ -51,7 +51,8 @@ END"
 }
 
 fn check(site: &Site) {
-    let (a, b) = (site.server("a"), site.server("b"));
+    let a = site.server("a");
+    let b = site.server("b");
     cluster::start_all(site);
     await_services(a, "1d");
     await_services(b, "2d 3d");

@@ -67,7 +67,8 @@ impl Cluster {
         let configuration = cluster_cib::read(&cib, &jiff::ZonedDateTime::now()).configuration;
         let system = std::sync::Arc::new(crate::host::System::default());
         let devices = Devices::with_programs(&configuration, system.clone(), |_| Some(agent.clone()));
-        let (runner, (executors, waited)) = (Runner::new(system), Default::default());
+        let runner = Runner::new(system);
+        let (executors, waited) = Default::default();
         Self { devices, runner, directory, executors, waited }
     }
 
@@ -90,7 +91,8 @@ impl Cluster {
             has_delays: true,
             attempt,
         };
-        let (is_done, log) = (operation.run().is_ok(), self.directory.path().join("agent.log"));
+        let is_done = operation.run().is_ok();
+        let log = self.directory.path().join("agent.log");
         let lines = std::fs::read_to_string(&log).unwrap_or_default().lines().map(str::to_owned).collect();
         let _ = std::fs::remove_file(log);
         (is_done, lines)
@@ -239,7 +241,8 @@ fn timeouts_and_delays_apply() {
 #[test]
 fn actions_beyond_the_limit_wait() {
     let cluster = device("params wait=.2");
-    let (runner, device) = (&cluster.runner, cluster.devices.get("x", "a").unwrap());
+    let runner = &cluster.runner;
+    let device = cluster.devices.get("x", "a").unwrap();
     let timeout = Duration::from_secs(60);
     let step =
         Step { means: Means::Method(0), action: Action::Off, target: "b".into(), target_id: None, timeout };
@@ -255,8 +258,8 @@ fn the_watchdog_is_the_last_resort_unless_a_topology_places_it() {
         let can_fence = [false, true].map(|is_armed| cluster.devices.can_fence_if("b", is_armed));
         (cluster.reboot().0, cluster.executors.take(), can_fence)
     };
-    let (works, fails) =
-        ("primitive x stonith:fence_x", "primitive x stonith:fence_x params rc=1 pcmk_reboot_retries=1");
+    let works = "primitive x stonith:fence_x";
+    let fails = "primitive x stonith:fence_x params rc=1 pcmk_reboot_retries=1";
     for (text, is_fenced, executors, can_fence) in [
         (String::new(), true, "w", [false, true]),
         (works.to_owned(), true, "a", [true, true]),

@@ -43,7 +43,8 @@ impl Model {
     }
 
     fn vote(&self, at: usize) -> Vote {
-        let (name, all) = (self.names[at], self.voters.all);
+        let name = self.names[at];
+        let all = self.voters.all;
         let lookup = |brick| match (name.holders.contains(brick), name.rivals.contains(brick)) {
             (true, _) => self.copy(INODE, 1 + at),
             (_, true) => self.copy([1 + at as u8; 16], 0),
@@ -87,7 +88,8 @@ impl Model {
             }
             plan = self.plan(at, false);
         }
-        let (all, is_kept) = (self.voters.all, plan.winner == Some(INODE));
+        let all = self.voters.all;
+        let is_kept = plan.winner == Some(INODE);
         if is_kept {
             self.parked = BrickSet::NONE;
             self.names
@@ -134,11 +136,14 @@ impl Model {
 
 /// Checks each state that has `model`'s names, and further ones on the `remaining` bricks. Returns their number.
 fn check_all(model: &mut Model, remaining: BrickSet, names_max: usize) -> usize {
-    let (all, mut count) = (model.voters.all, 0);
-    for parked in subsets(remaining).filter(|_| !model.names.is_empty()) {
-        let state = Model { parked, ..model.clone() };
-        (0..state.names.len()).for_each(|first| state.check(first));
-        count += 1;
+    let all = model.voters.all;
+    let mut count = 0;
+    if !model.names.is_empty() {
+        for parked in subsets(remaining) {
+            let state = Model { parked, ..model.clone() };
+            (0..state.names.len()).for_each(|first| state.check(first));
+            count += 1;
+        }
     }
     // With three names the order of the bricks adds nothing, because the sources are arbitrary.
     let is_ordered = |holders: BrickSet, names: &[Name]| {
@@ -167,7 +172,8 @@ fn check_all(model: &mut Model, remaining: BrickSet, names_max: usize) -> usize 
 }
 
 fn check_set(bricks: usize, data_bricks: usize, quorum: Quorum, kind: u32, names_max: usize) -> usize {
-    let (all, data_bricks) = (BrickSet::first(bricks), BrickSet::first(data_bricks));
+    let all = BrickSet::first(bricks);
+    let data_bricks = BrickSet::first(data_bricks);
     let voters = Voters { all, data_bricks, absent: BrickSet::NONE, quorum };
     check_all(&mut Model { voters, kind, names: Vec::new(), parked: BrickSet::NONE }, all, names_max)
 }

@@ -70,8 +70,11 @@ fn refuses(geometry: Geometry, pasts: &[Past], reason: &str) {
 
 #[test]
 fn a_blamed_brick_keeps_its_number() {
-    let ([a, b], [c, d]) = (former(PAIR, [0, 1]), former(PAIR, [1, 2]));
-    let (a, d, empty) = (blaming(&a, 1), blaming(&d, 1), Past::default());
+    let [a, b] = former(PAIR, [0, 1]);
+    let [c, d] = former(PAIR, [1, 2]);
+    let a = blaming(&a, 1);
+    let d = blaming(&d, 1);
+    let empty = Past::default();
     for read in [placed, unplaced] {
         assert_eq!(create(PAIR, &read(&[&a, &b])), Ok(None));
         assert_eq!(create(PAIR, &read(&[&b, &a])), Ok(Some(vec![1, 2])));
@@ -101,7 +104,8 @@ fn blame_that_fits_several_directories_is_refused() {
 
 #[test]
 fn only_a_former_set_forms_a_set() {
-    let ([a, b], [c, d]) = (former(PAIR, [0, 1]), former(PAIR, [2, 3]));
+    let [a, b] = former(PAIR, [0, 1]);
+    let [c, d] = former(PAIR, [2, 3]);
     let plain = Past { has_entries: true, files: Files::Whole, ..Past::default() };
     let stranger = Past { volume_id: Some(Uuid::nil()), place: None, ..b.clone() };
     let apart = "last in one subvolume";
@@ -120,7 +124,8 @@ fn only_a_former_set_forms_a_set() {
 
 #[test]
 fn an_arbiter_keeps_its_role() {
-    let ([a, b, c], empty) = (former(ARBITRATED, [0, 1, 2]), Past::default());
+    let [a, b, c] = former(ARBITRATED, [0, 1, 2]);
+    let empty = Past::default();
     for read in [placed, unplaced] {
         assert_eq!(create(ARBITRATED, &read(&[&b, &a, &c])), Ok(None));
         refuses(TRIPLE, &read(&[&a, &b, &c]), "as an arbiter does");
@@ -131,7 +136,8 @@ fn an_arbiter_keeps_its_role() {
 
 #[test]
 fn fragments_keep_their_order() {
-    let ([a, b, c], empty) = (former(DISPERSED, [0, 1, 2]), Past::default());
+    let [a, b, c] = former(DISPERSED, [0, 1, 2]);
+    let empty = Past::default();
     assert_eq!(create(DISPERSED, &placed(&[&a, &empty, &c])), Ok(None));
     refuses(DISPERSED, &placed(&[&b, &a, &c]), "former order: a:/0 a:/1 a:/2");
     refuses(DISPERSED, &placed(&[&a, &empty, &empty]), "fewer than 2");

@@ -20,8 +20,10 @@ fn are_consecutive(entries: &[Entry], after: u64) -> bool {
 
 /// The first rule that the storage breaks.
 fn broken_rule(storage: &RaftStorage) -> Option<&'static str> {
-    let (snapshot, last) = (storage.snapshot_position().index, storage.last_position().index);
-    let (applied, commit) = (storage.applied.index, storage.hard_state.commit);
+    let snapshot = storage.snapshot_position().index;
+    let last = storage.last_position().index;
+    let applied = storage.applied.index;
+    let commit = storage.hard_state.commit;
     let rules = [
         ("the entries follow the snapshot without a gap", are_consecutive(&storage.entries, snapshot)),
         ("the snapshot is applied", snapshot <= applied),
