@@ -93,7 +93,7 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Gluster, "glusterd", gluster_node::glusterd, gluster_node::glusterd_command_line).linked("sbin"),
     row(Group::Gluster, "mount.glusterfs", gluster_mount::mount, gluster_mount::command_line).linked("sbin"),
     row(Group::Gluster, "glusterfs", gluster_mount::glusterfs, gluster_mount::glusterfs_command_line),
-    row(Group::Gluster, "mount-health", gluster_mount::mount_health, gluster_mount::mount_health_command_line),
+    row(Group::Gluster, "mount-health", gluster_daemons::mount_health, gluster_daemons::mount_health_command_line),
     row(Group::Gluster, "csi", gluster_csi::csi, gluster_csi::command_line),
     row(Group::Installation, "links", installation::links::main, installation::links::command_line),
     row(Group::Installation, "tls", tls_admin::main, tls_admin::command_line),
@@ -114,11 +114,11 @@ pub const PERSONALITIES: &[Personality] = &[
     row(Group::Helper, "mount.fuse.gfs2", gfs2_mount::mount, gfs2_mount::command_line).linked("sbin"),
     row(Group::Helper, "mount.fuseblk.gfs2", gfs2_mount::mount, gfs2_mount::command_line).linked("sbin"),
     row(Group::Helper, "glusterfsd", gluster_node::glusterfsd, gluster_node::glusterfsd_command_line).linked("sbin"),
-    row(Group::Helper, "glustershd", gluster_mount::glustershd, gluster_mount::glustershd_command_line),
-    row(Group::Helper, "glfsheal", gluster_mount::glfsheal, gluster_mount::glfsheal_command_line),
-    row(Group::Helper, "gluster-rebalance", gluster_mount::rebalance, gluster_mount::rebalance_command_line),
-    row(Group::Helper, "quotad", gluster_mount::quotad, gluster_mount::quotad_command_line),
-    row(Group::Helper, "gluster-quota", gluster_mount::quota, gluster_mount::quota_command_line),
+    row(Group::Helper, "glustershd", gluster_daemons::glustershd, gluster_daemons::glustershd_command_line),
+    row(Group::Helper, "glfsheal", gluster_daemons::glfsheal, gluster_daemons::glfsheal_command_line),
+    row(Group::Helper, "gluster-rebalance", gluster_daemons::rebalance, gluster_daemons::rebalance_command_line),
+    row(Group::Helper, "quotad", gluster_daemons::quotad, gluster_daemons::quotad_command_line),
+    row(Group::Helper, "gluster-quota", gluster_daemons::quota, gluster_daemons::quota_command_line),
 ];
 
 const fn row(

@@ -76,7 +76,7 @@ pub fn daemon(args: Vec<OsString>) -> ExitCode {
     match cli::parse(args, 2) {
         CommandLine::Daemon => run_supervisor(),
         CommandLine::Worker => run_worker(),
-        CommandLine::Upgrade => match supervisor::require_supported_release() {
+        CommandLine::Upgrade => match os::release::require_supported_release() {
             Ok(()) => send_command(&Command::Upgrade),
             Err(obsolete) => exit_status(Err(io::Error::other(obsolete))),
         },

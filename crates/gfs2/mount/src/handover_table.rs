@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use gfs2_fs::{HandoverKey, HandoverStore};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
-use supervisor::{Slot, Table};
+use shared_memory::{Slot, Table};
 
 /// A record has the kind of its key, the key's three numbers and the value. Workers of later releases read it.
 const WORDS: usize = 5;

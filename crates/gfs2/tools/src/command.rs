@@ -87,7 +87,7 @@ fn execute(command: &Command) -> Result<String, CommandError> {
         }
         Command::Thaw(MountArgument { place }) => mounted::call(place, &Request::Thaw).map(|_| String::new()),
         Command::Upgrade(MountArgument { place }) => {
-            supervisor::require_supported_release()
+            os::release::require_supported_release()
                 .map_err(|obsolete| CommandError::Refused(place.into(), obsolete.to_string()))?;
             mounted::call(place, &Request::Upgrade).map(|_| String::new())
         }

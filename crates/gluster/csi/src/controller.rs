@@ -8,7 +8,7 @@ mod snapshots;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use gluster_mount::directories::{Directory, VolumeClient, VolumeError};
+use gluster_connections::directories::{Directory, VolumeClient, VolumeError};
 use parking_lot::Mutex;
 use tonic::{Code, Status};
 

@@ -6,10 +6,10 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use gluster_connections::connections::REFUSAL;
 use gluster_mount_options::TABLE;
 use supervisor::mount::{USAGE_ERROR, notify_helper};
 
-use crate::connections::REFUSAL;
 use crate::options::MountRequest;
 use crate::start::{self, Failure};
 
@@ -148,7 +148,7 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
         let written = write_pid_file(path, std::process::id());
         written.inspect_err(|why| notify_helper(why)).map_err(|why| (USAGE_ERROR, why))?;
     }
-    crate::use_upstream_process_name();
+    gluster_connections::use_upstream_process_name();
     start::run_supervisor(&request, &here, &mount_words)
 }
 

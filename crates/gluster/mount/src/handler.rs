@@ -40,6 +40,9 @@ use fuse::abi::{InitFlags, OpenOut};
 use fuse::{Answer, Call, Errno, Operation, Pruning, Request, Server};
 use futures_channel::oneshot;
 use gluster_client::{DirStream, FileSystem, Handle, Inode, WriteFailure};
+use gluster_connections::connections::BrickConnections;
+use gluster_connections::copiers::Copiers;
+use gluster_connections::upgrade::UPGRADE;
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::OpenFlags;
 use gluster_format::rpc::Caller;
@@ -47,8 +50,6 @@ use gluster_format::{Gfid, ROOT};
 use parking_lot::Mutex;
 use supervisor::mount::Traffic;
 
-use crate::connections::BrickConnections;
-use crate::copiers::Copiers;
 use crate::groups::GroupCache;
 use crate::handover::HandoverStore;
 use crate::kernel_cache::{KernelCache, PendingReply};
@@ -62,7 +63,6 @@ use hold::Hold;
 use introspection::Introspection;
 use locks::{LockRecords, Waiters};
 use positions::Positions;
-pub use restart::UPGRADE;
 use second_attempts::SecondAttempts;
 use shrinking::Shrinking;
 use snapshot_requests::SnapshotRequests;
@@ -186,7 +186,7 @@ impl Handler {
             Pruning::start(options.inodes_max, server.notifier())?,
         ));
         let kernel = Arc::new(KernelCache::new(server, Arc::clone(&nodes)));
-        connections.set_kernel_cache(&kernel);
+        connections.set_kernel_cache(kernel.clone());
         if let Some(root) = root {
             nodes.register_root(&root);
         }
@@ -357,10 +357,10 @@ impl Handler {
         let volume = &*self.volume().await;
         // A new worker needs the bricks to find an inode, and the health report must not.
         if let Operation::Getxattr(args, name) = request.operation
-            && name == crate::health::XATTR
+            && name == gluster_connections::health::XATTR
         {
             return xattrs::sized(
-                crate::health::of(volume.health(), &self.findings()).into_bytes(),
+                gluster_connections::health::of(volume.health(), &self.findings()).into_bytes(),
                 args.size,
             );
         }

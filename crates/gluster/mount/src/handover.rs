@@ -8,8 +8,9 @@ use std::os::unix::fs::FileExt;
 use fuse::Server;
 use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, memfd_create};
+use shared_memory::Table;
 use supervisor::mount::{resume_session, session_data};
-use supervisor::{HandoverRecord, Supervisor, Table};
+use supervisor::{HandoverRecord, Supervisor};
 
 const SESSION: &str = "session";
 const VOLFILE: &str = "volfile";

@@ -18,13 +18,14 @@ use fuse::abi::InitFlags;
 use fuse::{Device, Notifier, Server};
 use futures_channel::oneshot;
 use gluster_client::LogicalTime;
+use gluster_connections::connections::{BrickConnections, uptime};
+use gluster_connections::connections::{Invalidated, LeasedCache};
 use gluster_format::Gfid;
 use gluster_format::lease::KERNEL_CACHE_MAX;
 use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
 use threads::ThreadPool;
 
-use crate::connections::{BrickConnections, uptime};
 use crate::nodes::Nodes;
 use page_sources::PageSources;
 
@@ -82,9 +83,6 @@ impl CachedEntry {
         self.answered_at.get().is_some_and(|at| now > *at + KERNEL_CACHE_MAX + REPLY_GRACE)
     }
 }
-
-/// Receives the inodes of which the kernel no longer caches anything.
-pub type Invalidated = Arc<dyn Fn(&[Gfid]) + Send + Sync>;
 
 /// What the kernel must drop.
 #[derive(Default)]
@@ -290,24 +288,6 @@ impl KernelCache {
         self.cached.lock().iter().filter(|it| is_meant(&it.gfid) && !it.has_expired(now)).cloned().collect()
     }
 
-    /// Invalidates all attributes and dentries in the background.
-    pub fn invalidate_metadata(self: &Arc<Self>) {
-        let all = Invalidation { entries: self.entries(|_| true), ..Invalidation::default() };
-        self.start(Vec::new(), all, Arc::new(|_| {}));
-    }
-
-    /// Invalidates the attributes, pages and dentries of `inodes` in the background, and passes each to `then`.
-    pub fn invalidate(self: &Arc<Self>, inodes: Vec<Gfid>, then: Invalidated) {
-        let meant: FxHashSet<&Gfid> = inodes.iter().collect();
-        let entries = self.entries(|gfid| meant.contains(gfid));
-        let mut pages: Vec<(Gfid, u64)> = Vec::new();
-        for gfid in &inodes {
-            let dependents = self.page_sources.lock().take_dependents(gfid);
-            pages.extend(dependents.into_iter().chain(self.nodes.find(gfid)).map(|node| (*gfid, node)));
-        }
-        self.start(inodes, Invalidation { entries, pages }, then);
-    }
-
     fn start(self: &Arc<Self>, inodes: Vec<Gfid>, work: Invalidation, then: Invalidated) {
         if work.entries.is_empty() && work.pages.is_empty() {
             return then(&inodes);
@@ -359,6 +339,24 @@ impl KernelCache {
         nodes.into_iter().all(|node| self.notifier.invalidate_inode(node, -1, 0).is_ok())
             && pages.iter().all(|(_, node)| self.notifier.invalidate_inode(*node, 0, 0).is_ok())
             && names.into_iter().all(|(directory, name)| self.expire(directory, name))
+    }
+}
+
+impl LeasedCache for KernelCache {
+    fn invalidate_metadata(self: Arc<Self>) {
+        let all = Invalidation { entries: self.entries(|_| true), ..Invalidation::default() };
+        self.start(Vec::new(), all, Arc::new(|_| {}));
+    }
+
+    fn invalidate(self: Arc<Self>, inodes: Vec<Gfid>, then: Invalidated) {
+        let meant: FxHashSet<&Gfid> = inodes.iter().collect();
+        let entries = self.entries(|gfid| meant.contains(gfid));
+        let mut pages: Vec<(Gfid, u64)> = Vec::new();
+        for gfid in &inodes {
+            let dependents = self.page_sources.lock().take_dependents(gfid);
+            pages.extend(dependents.into_iter().chain(self.nodes.find(gfid)).map(|node| (*gfid, node)));
+        }
+        self.start(inodes, Invalidation { entries, pages }, then);
     }
 }
 

@@ -87,7 +87,8 @@ impl LocalBricks {
     /// # Errors
     /// If a brick cannot be served.
     pub fn start(source: &Path, log_file: &Path) -> io::Result<Option<Self>> {
-        let parsed = crate::volfile::load(source).ok().and_then(|text| volfile::parse(&text).ok());
+        let parsed =
+            gluster_connections::volfile::load(source).ok().and_then(|text| volfile::parse(&text).ok());
         let Some(translators) = parsed.filter(|all| all.iter().any(|it| it.kind == POSIX)) else {
             return Ok(None);
         };

@@ -8,7 +8,7 @@ use gluster_client::Inode;
 use gluster_format::{Gfid, ROOT, brick};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
-use supervisor::{Slot, Table};
+use shared_memory::{Slot, Table};
 use uuid::Uuid;
 
 use crate::meta;

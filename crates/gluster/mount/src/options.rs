@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use clap::{Arg, ArgMatches};
 use fuse::MountFlags;
+use gluster_connections::management::PORT;
+use gluster_connections::volfile::Overrides;
 use gluster_mount_options::{Family, Setting, Source, TABLE};
 use mount_options::{Effect, Invocation, Mistake};
 use tracing::level_filters::LevelFilter;
 
 use crate::handler::Options;
-use crate::management::PORT;
-use crate::volfile::Overrides;
 
 /// The command line of `mount.glusterfs`.
 pub fn command_line() -> clap::Command {

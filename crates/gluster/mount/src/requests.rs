@@ -8,11 +8,11 @@ use std::task::Poll;
 
 use fuse::{Call, Operation, Server};
 use gluster_client::BackgroundTasks;
+use gluster_connections::identity;
+use gluster_connections::reactor::{Reactor, Source, Start};
 use parking_lot::Mutex;
 
 use crate::handler::Handler;
-use crate::identity;
-use crate::reactor::{Reactor, Source, Start};
 
 /// The most FUSE requests to read from the kernel before running any, so that the resulting calls go to the
 /// bricks together.
@@ -102,7 +102,10 @@ impl Source for Requests {
         for mut call in calls {
             call.share_data();
             let unique = call.request().unique;
-            start(Box::pin(identity::serving(unique, Box::pin(Arc::clone(&self.handler).serve(call)))));
+            start(Box::pin(identity::serving(
+                unique.number(),
+                Box::pin(Arc::clone(&self.handler).serve(call)),
+            )));
         }
         if let Some(outcome) = end {
             self.reactor.unwatch(&*self);

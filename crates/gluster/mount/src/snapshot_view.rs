@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use gluster_client::{DirStream, Errno, FileSystem, Handle, Inode};
+use gluster_connections::blocking::Graph;
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::OpenFlags;
 use gluster_format::rpc::Caller;
@@ -18,7 +19,6 @@ use gluster_format::{Gfid, ROOT};
 use parking_lot::Mutex;
 use xxhash_rust::xxh64::Xxh64;
 
-use crate::blocking::Graph;
 pub use clients::Clients;
 use clients::SnapshotName;
 

@@ -2,14 +2,10 @@
 
 use std::ffi::OsString;
 use std::fmt::Display;
-use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use block::mountinfo::{self};
-use rustix::io::Errno;
-use rustix::ioctl::{NoArg, ioctl};
+use gluster_connections::upgrade::{is_mounted, upgrade};
 use rustix::process::Signal;
 use supervisor::mount::{
     FAILED, USAGE_ERROR, daemon_command, exit_code, launch, notify_helper, report_memory_protection,
@@ -17,7 +13,6 @@ use supervisor::mount::{
 };
 use supervisor::supervise_forwarding;
 
-use crate::handler::UPGRADE;
 use crate::local_bricks::LocalBricks;
 use crate::options::{MountRequest, command_line};
 use crate::worker;
@@ -71,7 +66,7 @@ fn run(words: &[String]) -> Result<ExitCode, Failure> {
             };
             start_log(&request);
             if let Some(is_on) = request.secure_management {
-                let _ = crate::tcp::SECURE_MANAGEMENT.set(is_on);
+                let _ = gluster_connections::tcp::SECURE_MANAGEMENT.set(is_on);
             }
             if let Err(why) = worker::serve(&request) {
                 tracing::error!("{why}");
@@ -125,47 +120,6 @@ pub fn run_supervisor(request: &MountRequest, base: &Path, words: &[String]) -> 
     )))
 }
 
-/// Why `--upgrade` cannot replace a mount's daemon. The caller adds the mount point to the message.
-#[derive(Debug, thiserror::Error)]
-pub enum UpgradeError {
-    #[error("{0}")]
-    Open(io::Error),
-    #[error("no GlusterFS volume is mounted there")]
-    NotMounted,
-    #[error("it is not mounted by Lockstep")]
-    ForeignMount,
-    #[error(
-        "a mount that release 0.3.0 made with io_uring cannot be upgraded; unmount it and mount it again"
-    )]
-    NotRestartable,
-    #[error(transparent)]
-    Obsolete(#[from] supervisor::ObsoleteRelease),
-    #[error("{0}")]
-    Refused(Errno),
-}
-
-/// Makes the GlusterFS mount at `directory` replace the process that serves its FUSE requests with one that
-/// runs the currently installed program.
-///
-/// # Errors
-/// If that is not a restartable mount of Lockstep.
-pub fn upgrade(directory: &Path) -> Result<(), UpgradeError> {
-    let root = File::open(directory).map_err(UpgradeError::Open)?;
-    if !is_mounted(directory) {
-        return Err(UpgradeError::NotMounted);
-    }
-    supervisor::require_supported_release()?;
-    // A daemon of release 0.3.0 answers this only when the bricks have all changes of names that it has deferred. The
-    // request below would give them just five seconds. The answer itself does not matter.
-    let _ = rustix::fs::fstatfs(&root);
-    // SAFETY: the request has no argument.
-    unsafe { ioctl(&root, NoArg::<UPGRADE>::new()) }.map_err(|errno| match errno {
-        Errno::NOTTY | Errno::NOSYS => UpgradeError::ForeignMount,
-        Errno::OPNOTSUPP => UpgradeError::NotRestartable,
-        errno => UpgradeError::Refused(errno),
-    })
-}
-
 /// Starts the supervisor with the arguments `daemon` and `words`, and waits until the volume is mounted.
 pub fn start(request: &MountRequest, daemon: &[&str], words: &[String]) -> Result<(), Failure> {
     let started = check_and_launch(request, daemon, words);
@@ -189,13 +143,6 @@ fn check_and_launch(request: &MountRequest, daemon: &[&str], words: &[String]) -
     let mut command = daemon_command(&request.directory).map_err(start_failure)?;
     command.args(daemon).args(words);
     launch(command, |what| eprintln!("{PROGRAM}: {}: waiting {what}", request.source))
-}
-
-/// Whether a GlusterFS volume is mounted on `directory`.
-fn is_mounted(directory: &Path) -> bool {
-    let Ok(directory) = std::fs::canonicalize(directory) else { return false };
-    let mounts = mountinfo::own().unwrap_or_default();
-    mounts.iter().any(|mount| Path::new(&mount.point) == directory && mount.kind == "fuse.glusterfs")
 }
 
 /// The mount's log file. By default, as with upstream, `/srv/www` logs to `/var/log/glusterfs/srv-www.log`.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use gluster_client::{Buffer, BufferStore, Errno};
-use supervisor::{Slab, SlabBuffer};
+use shared_memory::{Slab, SlabBuffer};
 
 use crate::handover::HandoverStore;
 

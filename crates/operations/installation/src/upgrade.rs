@@ -8,8 +8,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::{CommandFactory, Parser};
+use os::release::ObsoleteRelease;
 use serde::Serialize;
-use supervisor::ObsoleteRelease;
 
 use crate::daemons::{self, Daemon, Kind};
 use crate::system::{TIMEOUT, output, require_root, retry, systemctl};
@@ -60,7 +60,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
 fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     require_root()?;
     let mut outcomes = Vec::new();
-    let release = supervisor::require_supported_release();
+    let release = os::release::require_supported_release();
     for daemon in daemons::running()?.iter().filter(|daemon| daemon.is_outdated) {
         let obstacle = match &release {
             Err(obsolete) => Some((obsolete.to_string(), ObsoleteRelease::REMEDY)),

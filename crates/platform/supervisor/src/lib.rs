@@ -5,16 +5,13 @@
 //! supervisor opens nothing, locks no memory and does not interpret the records.
 //!
 //! An upgrade replaces only the worker, so a new worker must stay compatible with the supervisors of every
-//! release that [`require_supported_release`] accepts.
+//! release that `os::release` accepts.
 
 pub mod logins;
 mod message;
 pub mod mount;
-mod release;
-mod slab;
 mod supervise;
 pub mod systemd;
-mod table;
 
 use std::io;
 use std::os::fd::{BorrowedFd, FromRawFd, OwnedFd, RawFd};
@@ -23,10 +20,7 @@ use std::time::Duration;
 use rustix::net::sockopt::{self, Timeout};
 
 use message::{Kind, Message};
-pub use release::{ObsoleteRelease, require_supported_release};
-pub use slab::{Slab, SlabBuffer};
 pub use supervise::{StuckPolicy, SupervisorError, WorkerExit, supervise, supervise_forwarding};
-pub use table::{Slot, Table};
 
 /// The environment variable that holds the number of the worker's socket to the supervisor.
 const SOCKET_VARIABLE: &str = "LOCKSTEP_HOLDER";

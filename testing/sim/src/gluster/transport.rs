@@ -1,5 +1,5 @@
 //! The simulated transport: the clients' ends of the connections, which drive lease sessions as
-//! `gluster-mount` does.
+//! `gluster-connections` does.
 
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ mod creation;
 use std::fmt::Display;
 use std::io;
 
-use gluster_mount::directories::Directory;
+use gluster_connections::directories::Directory;
 use tonic::Status;
 
 use super::parameters::Size;

@@ -9,7 +9,7 @@
 
 use std::io;
 
-use gluster_mount::directories::Directory;
+use gluster_connections::directories::Directory;
 use serde::{Deserialize, Serialize};
 
 const RECORDS: &[u8] = b".lockstep-records";

@@ -1,7 +1,7 @@
 //! A claim's snapshot is its directory in a snapshot of the whole volume. Its ID is `CLAIM#SNAPSHOT`.
 
+use gluster_connections::directories::{Directory, VolumeClient, VolumeError};
 use gluster_format::snapshot_order::{NAME_PREFIX, state};
-use gluster_mount::directories::{Directory, VolumeClient, VolumeError};
 use tonic::{Code, Status};
 
 use super::claim::{Claim, Contents};

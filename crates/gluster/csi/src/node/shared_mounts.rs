@@ -118,7 +118,7 @@ impl SharedMounts {
             return Ok(());
         }
         let message = String::from_utf8_lossy(&output.stderr);
-        if let Some((_, host)) = message.split_once(gluster_mount::EXCLUDED) {
+        if let Some((_, host)) = message.split_once(gluster_connections::error::EXCLUDED) {
             return Err(Status::failed_precondition(format!(
                 "{} is ReadWriteOnce, and {} has it mounted for writing: it is free when the pods there have ended, or \
                  about a minute after that node has gone silent",
@@ -197,7 +197,7 @@ impl SharedMounts {
             let point = directory.mount_point();
             // The mark of a dead mount stays, because the upgrade may be what has ended it.
             if volume_on(&point)?.is_some() {
-                gluster_mount::upgrade(&point)
+                gluster_connections::upgrade::upgrade(&point)
                     .map_err(|why| io::Error::other(format!("cannot upgrade {name}: {why}")))?;
                 tracing::info!("upgraded {name}");
             }
@@ -285,7 +285,7 @@ impl SharedMount<'_> {
         }
         // After a failed lookup, the kernel would unmount whatever other pods have mounted below that name.
         let point = Path::new(&self.mount.point);
-        if let Some(why) = gluster_mount::degradation(point).map_err(failed(source))? {
+        if let Some(why) = gluster_connections::health::degradation(point).map_err(failed(source))? {
             return Err(Status::unavailable(format!("{source} is {why}")));
         }
         // A pod could have made a symbolic link on the way.

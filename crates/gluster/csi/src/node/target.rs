@@ -39,7 +39,7 @@ pub fn volume_on(point: &Path) -> io::Result<Option<Mount>> {
 
 /// Whether the daemon of the mount on `point` has ended.
 pub fn is_dead(point: &Path) -> bool {
-    matches!(gluster_mount::degradation(point), Err(Errno::NOTCONN | Errno::CONNABORTED))
+    matches!(gluster_connections::health::degradation(point), Err(Errno::NOTCONN | Errno::CONNABORTED))
 }
 
 /// Unmounts without waiting for the volume. Processes that still use it keep it.
@@ -109,7 +109,7 @@ impl Target {
 
     /// The space and inodes that df(1) shows, or what is wrong with the claim.
     pub fn usage(&self) -> Result<Vec<VolumeUsage>, String> {
-        let degradation = gluster_mount::degradation(&self.0).map_err(|errno| match errno {
+        let degradation = gluster_connections::health::degradation(&self.0).map_err(|errno| match errno {
             Errno::NOTCONN | Errno::CONNABORTED => {
                 "the mount's daemon has ended, or has lost the claim to another node: delete the pod to mount again".to_owned()
             }

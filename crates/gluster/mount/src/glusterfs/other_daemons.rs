@@ -28,7 +28,7 @@ const CACHE_LIMITS: [&str; 3] = ["attribute-timeout", "entry-timeout", "negative
 pub fn start(matches: &ArgMatches) -> Result<ExitCode, String> {
     let value = |name: &str| matches.get_one::<String>(name).map(String::as_str);
     let path = value("volfile").ok_or("a mount point is missing")?;
-    let text = crate::volfile::load(Path::new(path)).map_err(|why| format!("{path}: {why}"))?;
+    let text = gluster_connections::volfile::load(Path::new(path)).map_err(|why| format!("{path}: {why}"))?;
     let translators = volfile::parse(&text).map_err(|why| format!("{path}: {why}"))?;
     let daemon = match translators.last() {
         Some(top) if top.kind == "protocol/server" => "glusterfsd",

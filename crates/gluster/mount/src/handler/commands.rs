@@ -10,15 +10,15 @@ use std::sync::Arc;
 use fuse::{Answer, Errno, Operation, Request};
 use futures_channel::oneshot;
 use futures_executor::block_on;
+use gluster_connections::connections::BrickConnections;
+use gluster_connections::error::DaemonError;
+use gluster_connections::statedump;
+use gluster_connections::volfile::{Overrides, Volfile};
 use gluster_format::Gfid;
 use observe::metric;
 
 use super::xattrs::sized;
 use super::{Handler, Outcome, to_fuse_errno};
-use crate::connections::BrickConnections;
-use crate::error::DaemonError;
-use crate::statedump;
-use crate::volfile::{Overrides, Volfile};
 
 const MIGRATE: &[u8] = b"trusted.distribute.migrate-data";
 const DUMP_STATISTICS: &[u8] = b"trusted.io-stats-dump";

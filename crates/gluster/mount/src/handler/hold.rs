@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire};
 
 use fuse::abi::ROOT_ID;
 use fuse::{Operation, Request};
+use gluster_connections::health;
+use gluster_connections::volfile::Findings;
 use parking_lot::Mutex;
 
 use super::Handler;
-use crate::health;
-use crate::volfile::Findings;
 
 /// The unsupported settings of the current volfile, and whether the mount refuses I/O because of them.
 #[derive(Default)]

@@ -1,10 +1,13 @@
 //! Describes the mount for statedumps and for the `.meta` directory.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use fuse::abi::ROOT_ID;
 use gluster_client::TranslatorState;
+use gluster_connections::connections::LeasedCache;
+use gluster_connections::statedump;
 use gluster_format::volfile::Volume as Translator;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -15,7 +18,6 @@ use super::Handler;
 use super::locks::BlockedRequest;
 use crate::meta::Tree;
 use crate::options::MountRequest;
-use crate::statedump;
 
 /// How many graphs `.meta` shows, the current one included.
 const GRAPHS_MAX: usize = 4;
@@ -79,7 +81,7 @@ impl Handler {
     pub fn set_translators(&self, translators: &[Translator]) {
         if self.snapshots.follow(translators) {
             // The kernel may have cached the absence of the name.
-            self.kernel.invalidate_metadata();
+            Arc::clone(&self.kernel).invalidate_metadata();
         }
         let graphs: &mut VecDeque<(u64, Vec<Translator>)> = &mut self.introspection.graphs.lock();
         graphs.push_back((graphs.back().map_or(0, |(number, _)| number + 1), translators.to_vec()));

@@ -11,7 +11,7 @@ use gluster_format::fop::{LockCommand, LockKind, LockRange};
 use gluster_format::rpc::Caller;
 use jiff::Timestamp;
 use rustc_hash::{FxHashMap, FxHashSet};
-use supervisor::{Slot, Table};
+use shared_memory::{Slot, Table};
 
 use super::admission::Admission;
 use super::{Handler, Outcome, to_fuse_errno};

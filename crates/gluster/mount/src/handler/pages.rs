@@ -12,13 +12,13 @@ use fuse::abi::{
 };
 use fuse::{Answer, Errno, Operation, Request};
 use gluster_client::{FileSystem, Inode};
+use gluster_connections::connections::uptime;
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::own_writes::Checked;
 use super::{Handler, Outcome, to_fuse_errno};
-use crate::connections::uptime;
 use crate::kernel_cache::PendingReply;
 
 impl Handler {

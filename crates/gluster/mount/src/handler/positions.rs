@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use supervisor::{Slot, Table};
+use shared_memory::{Slot, Table};
 use xxhash_rust::xxh64::xxh64;
 
 /// How a directory listing continues after a daemon restart or a seek: the READDIR position at which it

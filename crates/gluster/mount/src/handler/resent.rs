@@ -12,12 +12,12 @@ use std::sync::Arc;
 
 use fuse::{Answer, Errno, Operation, Request};
 use gluster_client::{FileSystem, Inode};
+use gluster_connections::identity::is_created_by;
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::{O_APPEND, OpenFlags};
 use gluster_format::rpc::Caller;
 
 use super::{Handler, Outcome, to_fuse_errno};
-use crate::identity::is_created_by;
 use crate::kernel_cache::PendingReply;
 
 impl Handler {
@@ -67,7 +67,7 @@ impl Handler {
         let created = async |name| {
             named(name)
                 .await
-                .map(|found| found.filter(|(inode, _)| is_created_by(&inode.gfid, request.unique)))
+                .map(|found| found.filter(|(inode, _)| is_created_by(&inode.gfid, request.unique.number())))
         };
         let entry = |(inode, found): (Arc<Inode>, Iatt)| Answer::Entry(self.entry(inode, &found));
         let is_known = |gfid: &_| self.nodes.find(gfid).is_some();

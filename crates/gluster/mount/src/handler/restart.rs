@@ -10,9 +10,6 @@ use gluster_format::open_flags::OpenFlags;
 use super::{Handler, Open, to_fuse_errno};
 use crate::groups::is_confined;
 
-/// The ioctl(2) on a mount's directory that replaces its daemon. It returns when the successor serves requests.
-pub const UPGRADE: u32 = rustix::ioctl::opcode::none(b'L', 0xe0);
-
 /// How long running requests get to finish before an upgrade. The kernel resends the rest.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 

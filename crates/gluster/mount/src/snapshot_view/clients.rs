@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use gluster_client::Errno;
+use gluster_connections::blocking::Graph;
+use gluster_connections::connections::BrickConnections;
+use gluster_connections::management::Server as Glusterd;
 use gluster_mount_options::Family;
 use parking_lot::Mutex;
 
-use crate::blocking::Graph;
-use crate::connections::BrickConnections;
-use crate::management::Server as Glusterd;
 use crate::options::MountRequest;
 
 /// How long a list of snapshots is used.

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use fuse::abi::InitFlags;
 use fuse::{InitOptions, Mount, MountFlags, Server};
+use gluster_connections::error::DaemonError;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
-use crate::error::DaemonError;
 use crate::options::MountRequest;
 
 /// The largest READ or WRITE. The kernel's own read limit is in pages, and with 64 KiB pages would exceed

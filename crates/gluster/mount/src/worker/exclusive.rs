@@ -9,13 +9,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_executor::block_on;
 use gluster_client::{Errno, Exclusion, HolderRecord, Standing, Volume};
+use gluster_connections::connections::{BrickConnections, Term, uptime};
+use gluster_connections::error::{DaemonError, RootError};
+use gluster_connections::volfile::Volfile;
 use parking_lot::Mutex;
-use supervisor::Table;
+use shared_memory::Table;
 use supervisor::mount::FAILED;
-
-use crate::connections::{BrickConnections, Term, uptime};
-use crate::error::{DaemonError, RootError};
-use crate::volfile::Volfile;
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 

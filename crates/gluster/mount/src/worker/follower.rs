@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use fuse::MountFlags;
 use futures_executor::block_on;
 use gluster_client::{Health, Resources};
+use gluster_connections::connections::BrickConnections;
+use gluster_connections::management::{Follower, watch};
+use gluster_connections::volfile::{Findings, Volfile};
 
 use super::exclusive::Keeper;
-use crate::connections::BrickConnections;
 use crate::handler::{Handler, Pause};
 use crate::handover::HandoverStore;
-use crate::management::{Follower, watch};
 use crate::options::MountRequest;
-use crate::volfile::{Findings, Volfile};
 
 /// How long the mount stays paused for starting bricks without which a subvolume has no quorum.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(20);

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use gluster_client::FileSystem;
+use gluster_connections::connections::BrickConnections;
+use gluster_connections::error::DaemonError;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use signal_hook::consts::SIGUSR1;
 use signal_hook::iterator::Signals;
 use supervisor::mount::{WAITING_PREFIX, notify_helper};
 use supervisor::systemd;
 
-use crate::connections::BrickConnections;
-use crate::error::DaemonError;
 use crate::options::MountRequest;
 
 /// The default `connect-timeout` of a mount that is made at boot. With a last attempt it stays below the 90 s after

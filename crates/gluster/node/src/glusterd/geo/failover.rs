@@ -2,8 +2,8 @@
 
 use gluster_api::{Request, Volume, VolumeState};
 use gluster_conf::options;
+use gluster_connections::sites::Site;
 use gluster_geo::Completion;
-use gluster_mount::sites::Site;
 use observe::text::count;
 
 use super::admin::GeoAdmin;

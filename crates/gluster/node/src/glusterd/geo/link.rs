@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use gluster_api::geo::Session;
+use gluster_connections::sites::Sites;
+use gluster_connections::tunnel::Tunnel;
 use gluster_geo::Volumes;
-use gluster_mount::sites::Sites;
-use gluster_mount::tunnel::Tunnel;
 
 use super::gateways::Recorder;
 use super::login::{Identity, Login};

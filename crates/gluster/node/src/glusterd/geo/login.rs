@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use gluster_api::geo::Session;
-use gluster_mount::tunnel::PortForwarder;
+use gluster_connections::tunnel::PortForwarder;
 use tempfile::TempDir;
 
 use super::relay::protocol::socket_path;

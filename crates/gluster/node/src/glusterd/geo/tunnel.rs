@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use gluster_api::geo::Session;
+use gluster_connections::tunnel::{ForwardingTunnel, Tunnel};
 use gluster_format::volfile::Volume as Translator;
-use gluster_mount::tunnel::{ForwardingTunnel, Tunnel};
 use threads::Mutex;
 
 use super::login::{Forwarder, Login, socket_pair};

@@ -139,7 +139,7 @@ impl SnapshotOrders {
             .volfiles
             .client_volfile(&self.local.pool(), &wish.volume, true)
             .context("the volume is gone")?;
-        let mut directory = gluster_mount::directories::root_of(&wish.volume, &volfile)?;
+        let mut directory = gluster_connections::directories::root_of(&wish.volume, &volfile)?;
         for name in [PERMITS, permit(&wish.name, wish.is_wanted).as_bytes()] {
             directory = directory.child(name)?.context("the volume has no permit for this order")?;
             ensure!(

@@ -6,8 +6,8 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use gluster_connections::tunnel::{HEARTBEAT_INTERVAL, connect_brick};
 use gluster_format::volfile::{self, Volume as Translator};
-use gluster_mount::tunnel::{HEARTBEAT_INTERVAL, connect_brick};
 use gluster_rpc::TlsConfig;
 
 use super::protocol::{self, REQUEST_BYTES_MAX, Reply, Request};

@@ -5,6 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gluster_client::TranslatorState;
+use gluster_connections::error::DaemonError;
+use gluster_connections::management::Server as Glusterd;
 use gluster_format::dict::Dict;
 use gluster_format::management::{BrickOp, BrickOpReply};
 use gluster_format::program::{self, Brick};
@@ -18,8 +20,6 @@ use uuid::Uuid;
 
 use super::graph::Graph;
 use super::healer::Healer;
-use crate::error::DaemonError;
-use crate::management::Server as Glusterd;
 
 /// The delay between attempts to fetch a volfile.
 const RETRY: Duration = Duration::from_secs(1);

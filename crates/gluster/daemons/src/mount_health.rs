@@ -9,19 +9,8 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
-use gluster_client::Health;
+use gluster_connections::health::{HEALTHY, degradation};
 use rustix::io::Errno;
-
-use crate::volfile::Findings;
-
-/// The virtual xattr that a mount answers from its own state. The kernel checks no permissions for
-/// `system.*`, so it does not first fetch the inode's attributes from the bricks.
-pub(crate) const XATTR: &str = "system.lockstep.health";
-
-const HEALTHY: &str = "healthy";
-
-/// The largest xattr value (`XATTR_SIZE_MAX`).
-const VALUE_BYTES_MAX: usize = 64 << 10;
 
 /// A mount that takes longer than this to reply counts as hung.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
@@ -83,18 +72,6 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Returns `healthy`, or `degraded:` and the reason. A GlusterFS mount reports this text as the value of the
-/// virtual xattr [`XATTR`].
-pub(crate) fn of(health: Health<'_>, findings: &Findings) -> String {
-    if let Some(why) = findings.objection() {
-        return format!("degraded: I/O fails because {why}");
-    }
-    match health.unavailable_subvolumes() {
-        names if names.is_empty() => HEALTHY.to_owned(),
-        names => format!("degraded: too few bricks of {}", names.join(", ")),
-    }
-}
-
 /// Queries the mount from a single thread, so that a hung mount blocks only that thread, however often it is
 /// checked.
 struct Probe {
@@ -126,16 +103,6 @@ impl Probe {
             .inspect(|_| self.pending = None)
             .unwrap_or_else(|_| "degraded: the mount does not answer".to_owned())
     }
-}
-
-/// Why the mount that contains `directory` cannot serve its volume, or `None` if it can. No brick is called.
-///
-/// # Errors
-/// ENOTCONN if the mount's daemon is gone.
-pub fn degradation(directory: &Path) -> Result<Option<String>, Errno> {
-    let mut value = vec![0; VALUE_BYTES_MAX];
-    let bytes = rustix::fs::getxattr(directory, XATTR, &mut value[..])?;
-    Ok(Some(String::from_utf8_lossy(&value[..bytes]).into_owned()).filter(|verdict| verdict != HEALTHY))
 }
 
 fn query(directory: &Path) -> String {

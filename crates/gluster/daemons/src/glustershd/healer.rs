@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_executor::block_on;
 use gluster_client::{BrickPosition, CrawlStats, Volume};
+use gluster_connections::error::DaemonError;
 use gluster_format::crawl::{CrawlEvent, HealOp};
 use gluster_format::dict::Dict;
 use observe::text::count;
@@ -15,7 +16,6 @@ use rustix::io::Errno;
 use uuid::Uuid;
 
 use super::graph::Graph;
-use crate::error::DaemonError;
 
 /// The shortest pause between crawls. It doubles, up to `heal-timeout`, after each crawl that heals nothing.
 const PAUSE_MIN: Duration = Duration::from_millis(250);

@@ -15,12 +15,12 @@ use clap::{CommandFactory, Parser};
 use cli::{Keyword, Keywords};
 use futures_executor::block_on;
 use gluster_client::{BrickPosition, Errno, Resolution, Volume};
+use gluster_connections::connections::BrickConnections;
+use gluster_connections::management::fetch_volfile;
+use gluster_connections::tcp::IO_TIMEOUT;
+use gluster_connections::volfile::{Overrides, Volfile, load};
 use gluster_format::management::GLUSTERD_SOCKET;
 
-use crate::connections::BrickConnections;
-use crate::management::fetch_volfile;
-use crate::tcp::IO_TIMEOUT;
-use crate::volfile::{Overrides, Volfile, load};
 use info::Listing;
 
 /// List pending heals and resolve split brain

@@ -11,15 +11,15 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::{CommandFactory, Parser};
+use gluster_connections::error::DaemonError;
+use gluster_connections::management::Server as Glusterd;
+use gluster_connections::statedump;
+use gluster_connections::volfile;
 use gluster_rpc::{Listener, Server};
 use signal_hook::consts::{SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
 use uuid::Uuid;
 
-use crate::error::DaemonError;
-use crate::management::Server as Glusterd;
-use crate::statedump;
-use crate::volfile;
 use volumes::Volumes;
 
 /// The number of threads that answer `glusterd`. A heal command can wait for bricks to connect.
@@ -67,7 +67,7 @@ pub fn command_line() -> clap::Command {
 
 pub fn glustershd(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::GlusterClient);
-    crate::use_upstream_process_name();
+    gluster_connections::use_upstream_process_name();
     let arguments = match Arguments::try_parse_from(std::iter::once("glustershd".into()).chain(args)) {
         Ok(arguments) => arguments,
         Err(error) => {

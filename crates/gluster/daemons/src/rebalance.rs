@@ -14,15 +14,14 @@ use clap::{CommandFactory, Parser};
 use futures_executor::block_on;
 use gluster_api::rebalance::{NodeState, RebalanceMode, TaskStatus};
 use gluster_client::{Errno, RebalancePlan, RebalanceProgress, Volume};
+use gluster_connections::connections::BrickConnections;
+use gluster_connections::error::DaemonError;
+use gluster_connections::volfile::{self, Overrides, Volfile};
 use observe::{Kind, Program, Progress, Subject};
 use os::atomic_file::{AtomicFile, DEFAULT_MODE, Durability};
 use parking_lot::Mutex;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
-
-use crate::connections::BrickConnections;
-use crate::error::DaemonError;
-use crate::volfile::{self, Overrides, Volfile};
 
 /// How often the rebalance process writes its progress to the state file for `glusterd`.
 const REPORT_PERIOD: Duration = Duration::from_millis(500);
@@ -64,7 +63,7 @@ pub fn command_line() -> clap::Command {
 
 pub fn rebalance(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::GlusterClient);
-    crate::use_upstream_process_name();
+    gluster_connections::use_upstream_process_name();
     let arguments = Arguments::parse_from(std::iter::once("gluster-rebalance".into()).chain(args));
     if let Err(why) = logging::Log::new("gluster-rebalance").file(arguments.log_file.as_deref()).start() {
         eprintln!("gluster-rebalance: {why}");

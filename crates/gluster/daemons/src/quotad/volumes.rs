@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_client::{Unsupported, Volume};
+use gluster_connections::connections::BrickConnections;
+use gluster_connections::error::DaemonError;
+use gluster_connections::volfile::{Findings, Overrides, Volfile};
 use gluster_format::volfile::{self, Volume as Translator};
 use parking_lot::Mutex;
-
-use crate::connections::BrickConnections;
-use crate::error::DaemonError;
-use crate::volfile::{Findings, Overrides, Volfile};
 
 /// The delay between attempts to reconnect. It is short because usage on a disconnected subvolume does not count.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);

@@ -10,10 +10,21 @@ use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
 use super::{BrickConnections, BrickLink};
-use crate::kernel_cache::{Invalidated, KernelCache};
 
 /// How long an exiting daemon waits for the bricks to accept its deferred requests.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Receives the inodes of which the kernel no longer caches anything.
+pub type Invalidated = Arc<dyn Fn(&[Gfid]) + Send + Sync>;
+
+/// A cache above the client, such as the kernel's, that relies on the bricks' leases.
+pub trait LeasedCache: Send + Sync {
+    /// Invalidates the attributes, pages and dentries of `inodes` in the background, and passes each to `then`.
+    fn invalidate(self: Arc<Self>, inodes: Vec<Gfid>, then: Invalidated);
+
+    /// Invalidates all attributes and dentries in the background.
+    fn invalidate_metadata(self: Arc<Self>);
+}
 
 /// The lease-related state that all brick connections of one GlusterFS mount share.
 pub struct Leasing {
@@ -21,7 +32,7 @@ pub struct Leasing {
     cache_bytes: usize,
     /// The means to invalidate the kernel's FUSE caches when a brick recalls a lease. Set before the mount
     /// answers its first request.
-    kernel: OnceLock<Arc<KernelCache>>,
+    kernel: OnceLock<Arc<dyn LeasedCache>>,
     /// When a brick last connected or disconnected.
     changed: Mutex<LogicalTime>,
     /// The inodes whose write delegations a new connection must reclaim, until their changes have been replayed.
@@ -29,16 +40,18 @@ pub struct Leasing {
 }
 
 impl Leasing {
-    /// Calls [`KernelCache::invalidate`], or only `then` if the volume is not mounted yet.
+    /// Calls [`LeasedCache::invalidate`], or only `then` if the volume is not mounted yet.
     pub(super) fn invalidate(&self, inodes: Vec<Gfid>, then: Invalidated) {
         match self.kernel.get() {
-            Some(kernel) => kernel.invalidate(inodes, then),
+            Some(kernel) => Arc::clone(kernel).invalidate(inodes, then),
             None => then(&inodes),
         }
     }
 
     pub(super) fn invalidate_all(&self) {
-        self.kernel.get().inspect(|kernel| kernel.invalidate_metadata());
+        if let Some(kernel) = self.kernel.get() {
+            Arc::clone(kernel).invalidate_metadata();
+        }
     }
 }
 
@@ -89,8 +102,8 @@ impl BrickConnections {
     }
 
     /// Sets the kernel cache that must be invalidated before a lease is returned.
-    pub fn set_kernel_cache(&self, kernel: &Arc<KernelCache>) {
-        self.leasing.get().map(|leasing| leasing.kernel.set(Arc::clone(kernel)));
+    pub fn set_kernel_cache(&self, kernel: Arc<dyn LeasedCache>) {
+        self.leasing.get().map(|leasing| leasing.kernel.set(kernel));
     }
 
     /// Whether all connected bricks grant leases.

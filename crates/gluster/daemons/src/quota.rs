@@ -11,12 +11,11 @@ use futures_util::{StreamExt, stream};
 use gluster_api::path_text;
 use gluster_api::quota::{LimitKind, QuotaFigures, QuotaQuery, QuotaRow};
 use gluster_client::{DirectoryQuota, Errno, QuotaCrawl, Volume};
+use gluster_connections::connections::BrickConnections;
+use gluster_connections::error::DaemonError;
+use gluster_connections::volfile::{self, Overrides, Volfile};
 use gluster_format::quota::Limit;
 use uuid::Uuid;
-
-use crate::connections::BrickConnections;
-use crate::error::DaemonError;
-use crate::volfile::{self, Overrides, Volfile};
 
 /// How long a query waits for bricks that are still loading a volfile with quota.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! The errors that stop a mount or another program of this crate.
+//! The errors that stop a mount or another program that runs the client.
 
 use std::io;
 use std::path::{Path, PathBuf};

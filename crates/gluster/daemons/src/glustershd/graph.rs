@@ -6,14 +6,13 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use gluster_client::{TranslatorState, Transport, Volume};
+use gluster_connections::connections::BrickConnections;
+use gluster_connections::error::DaemonError;
+use gluster_connections::statedump;
+use gluster_connections::volfile::{Findings, Overrides, Volfile};
 use gluster_format::volfile::Volume as Translator;
 use observe::Subject;
 use parking_lot::Mutex;
-
-use crate::connections::BrickConnections;
-use crate::error::DaemonError;
-use crate::statedump;
-use crate::volfile::{Findings, Overrides, Volfile};
 
 /// The delay between attempts to reconnect to a brick. It is short because a volume has few healers, and
 /// lacks redundancy until they connect.

@@ -28,6 +28,7 @@ use gluster_format::set_membership::SetMembership;
 use gluster_format::volfile::Volume;
 use gluster_format::{Gfid, ping_timeout};
 use gluster_rpc::TlsConfig;
+pub use leasing::{Invalidated, LeasedCache};
 use parking_lot::{Mutex, RwLock};
 
 use crate::reactor::Reactor;

@@ -11,14 +11,14 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
+use gluster_connections::error::DaemonError;
+use gluster_connections::volfile;
 use gluster_format::quota::QUOTAD_SOCKET;
 use gluster_rpc::{Listener, Server};
 use rustix::fs::{FlockOperation, fcntl_lock};
 use signal_hook::consts::SIGHUP;
 use signal_hook::iterator::Signals;
 
-use crate::error::DaemonError;
-use crate::volfile;
 use aggregator::Aggregator;
 use volumes::Volumes;
 
@@ -52,7 +52,7 @@ pub fn command_line() -> clap::Command {
 
 pub fn quotad(args: Vec<OsString>) -> ExitCode {
     capabilities::restrict(capabilities::Daemon::GlusterClient);
-    crate::use_upstream_process_name();
+    gluster_connections::use_upstream_process_name();
     let arguments = Arguments::parse_from(std::iter::once("quotad".into()).chain(args));
     match serve(&arguments) {
         Ok(()) => ExitCode::SUCCESS,

@@ -190,7 +190,7 @@ impl Connection {
             (None, _) => return receiver,
         };
         state.xid = xid;
-        state.calls = state.calls + u64::from(!is_bare);
+        state.calls += u64::from(!is_bare);
         state.waiting.insert(xid, (sender, sent));
         self.write(state, &bytes, payload);
         receiver

@@ -9,7 +9,7 @@ use gluster_format::xdr::{Reader, Xdr};
 use gluster_mount_options::Family;
 use gluster_rpc::client::{call, protocol_error};
 use parking_lot::Mutex;
-use supervisor::Table;
+use shared_memory::Table;
 use xxhash_rust::xxh64::xxh64;
 
 use crate::management::PORT;
