@@ -79,6 +79,7 @@ mod standing;
 mod state_file;
 mod store_files;
 mod store_writer;
+mod stray_bricks;
 mod succession;
 mod takeover;
 mod volfiles;

@@ -15,6 +15,7 @@
 mod bricks;
 mod glusterd;
 mod glusterfsd;
+mod outline;
 mod place;
 
 pub use glusterd::{

@@ -28,10 +28,11 @@ pub fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
         }
         ([brick], _) => {
             let brick = bricks::require_brick(brick)?;
-            (
-                Request::SwitchBrick { brick, implementation, force },
-                "the brick is served by the other program now",
-            )
+            let done = match implementation {
+                Implementation::Lockstep => "Lockstep serves the brick now",
+                Implementation::GlusterFs => "GlusterFS serves the brick now",
+            };
+            (Request::SwitchBrick { brick, implementation, force }, done)
         }
         _ => return Err(usage_error()),
     };

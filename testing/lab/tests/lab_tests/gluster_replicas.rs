@@ -1,5 +1,6 @@
 //! Adding, replacing and removing bricks and servers must never discard the only current copy of a file.
 
+mod adoption;
 mod foreign_disks;
 mod leaving_disks;
 mod returning_servers;

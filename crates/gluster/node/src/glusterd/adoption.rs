@@ -20,6 +20,7 @@ use super::peer_client::PeerClient;
 use super::peers::{self, Invitation, InvitationReply, PeerReply, PeerRequest, Secret};
 use super::pool_secret::PoolSecret;
 use super::proposer::Proposer;
+use super::replicas::DataLoss;
 use super::servers::Servers;
 use super::takeover::{self, volumes_digest};
 use super::{holding, raft_log_path, resolve};
@@ -55,11 +56,12 @@ impl Adoption {
     }
 
     /// `gluster adopt`: makes GlusterFS's store this pool's configuration. With `force`, unreachable servers
-    /// are skipped, and a later `adopt` adds them. Returns a remark that lists the servers still missing.
+    /// are skipped if the rest are a majority, and a later `adopt` adds them. Returns a remark that lists those.
     ///
     /// # Errors
-    /// If the pool uses unsupported settings, or a server is not ready. Nothing is changed then.
-    pub fn adopt(&self, force: bool) -> Result<Option<String>, Refusal> {
+    /// If the pool uses unsupported settings, or a server is not ready. Nothing is changed then, unless the message
+    /// says otherwise.
+    pub fn adopt(&self, force: bool, loss: DataLoss) -> Result<Option<String>, Refusal> {
         let pool = self.local.pool();
         let others: Vec<&Peer> = pool.peers.iter().filter(|peer| peer.id != self.local.id).collect();
         if pool.is_handed_back {
@@ -68,6 +70,7 @@ impl Adoption {
             self.check_adoptable(&pool)?;
             let mut own_name = None;
             let mut problems = Vec::new();
+            let mut skipped: Vec<&str> = Vec::new();
             for peer in &others {
                 match self.invite(peer, true) {
                     Ok(InvitationReply::Joined { caller, .. }) => own_name = own_name.or(Some(caller)),
@@ -75,20 +78,28 @@ impl Adoption {
                         problems.extend(refusal.0.lines().map(|line| format!("{}: {line}", peer.name())));
                     }
                     Ok(_) => problems.push(format!(
-                        "{}: its volumes differ from this server's, or it belongs to another pool",
+                        "{0}: it belongs to an adopted pool. If that is this one, run 'gluster volume sync {0}' here",
                         peer.name()
                     )),
                     Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
                         problems.push(format!("{}: GlusterFS's own glusterd is running there", peer.name()));
                     }
-                    Err(_) if force => {}
+                    Err(_) if force => skipped.push(peer.name()),
                     Err(error) => problems.push(format!("{}: {error}", peer.name())),
                 }
             }
             if !problems.is_empty() {
                 return Refusal::new(format!(
-                    "nothing is taken over. All servers of the pool have to run this glusterd, with the same volumes:\n{}",
+                    "nothing is taken over. All servers of the pool have to run this glusterd, with the same volumes (versions here: {}):\n{}",
+                    takeover::versions(&pool),
                     problems.join("\n")
+                ));
+            }
+            if 2 * skipped.len() >= pool.peers.len() && loss == DataLoss::Refused {
+                return Refusal::new(format!(
+                    "nothing is taken over, because no majority answers, and these servers may have later changes: {}. Start \
+                     their glusterd. If they are lost for good, add --accept-data-loss",
+                    skipped.join(", ")
                 ));
             }
             let secret = Secret::new();
@@ -104,9 +115,12 @@ impl Adoption {
                 RaftStorage::founded(&raft_log_path(&self.local.settings), self.local.id, pool),
             );
         }
-        let mut missing = Vec::new();
+        let mut missing: Vec<String> = Vec::new();
+        let mut is_expected = force;
         for peer in others {
-            let outcome = match self.invite(peer, false) {
+            let reply = self.invite(peer, false);
+            let has_answered = reply.is_ok();
+            let outcome = match reply {
                 Ok(InvitationReply::Member { .. }) => Ok(()),
                 Ok(InvitationReply::Joined { .. }) => self.proposer.admit(peer.clone()),
                 Ok(InvitationReply::Refused(refusal)) => Err(refusal),
@@ -115,15 +129,19 @@ impl Adoption {
             };
             if let Err(refusal) = outcome {
                 missing.push(format!("{}: {refusal}", peer.name()));
+                is_expected &= !has_answered;
             }
         }
         if missing.is_empty() {
             return Ok(None);
         }
-        Ok(Some(format!(
-            "the pool is taken over, except for these servers; run 'gluster adopt' again to add them:\n{}",
+        let remark = format!(
+            "the pool is taken over (versions: {}), except for these servers. Run 'gluster adopt' again to add them. On one \
+             whose volumes are outdated, run 'gluster volume sync' instead:\n{}",
+            takeover::versions(&self.local.pool()),
             missing.join("\n")
-        )))
+        );
+        if is_expected { Ok(Some(remark)) } else { Refusal::new(remark) }
     }
 
     /// Invites a peer listed in GlusterFS's /var/lib/glusterd store to join this server's pool, during
@@ -206,6 +224,7 @@ impl Adoption {
         let own = pool.findings().into_iter().chain(holding::server_findings(&self.local));
         let mut lines: Vec<String> = own.map(|finding| finding.setting.to_string()).collect();
         lines.extend(takeover::peer_problems(&self.local.settings));
+        lines.extend(takeover::outdated_definitions(&self.local, pool));
         for volume in &pool.volumes {
             let named = |finding: Finding| format!("volume {}: {}", volume.name, finding.setting);
             lines.extend(volume.findings().into_iter().map(named));

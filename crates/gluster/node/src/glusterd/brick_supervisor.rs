@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use gluster_api::{Brick, Implementation, Refusal, Volume, VolumeState};
 use gluster_conf::findings::{self, Component};
+use threads::Instant;
 
 use super::admission::{self, ServiceRecord};
 use super::brick_access::pending_heals;
 use super::bypassed_bricks::BypassedBricks;
+use super::consensus::Consensus;
 use super::local_server::LocalServer;
 use super::multiplexing::{self, Multiplexer};
 use super::new_bricks::HealMarker;
@@ -17,9 +19,14 @@ use super::processes::Processes;
 use super::server_quorum::{self, WithheldBricks};
 use super::store_writer::StoreWriter;
 use super::volfiles::Volfiles;
-use super::{brick_path, expected_mounts};
+use super::{brick_ops, brick_path, expected_mounts, stray_bricks};
 
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a switch waits for the brick's clients to return. GlusterFS's try every three seconds.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(8);
+
+const RECONNECT_POLL: Duration = Duration::from_millis(100);
 
 /// How many checks in a row must fail before bricks stop, so that restarting another `glusterd` stops none.
 const MISSES_MAX: u32 = 3;
@@ -168,6 +175,7 @@ impl BrickSupervisor {
             .brick(name, brick)
             .filter(|running| !running.is_shared)
             .map(|running| running.port);
+        let clients = self.count_clients(name, brick);
         self.processes.stop_brick(name, brick);
         if self.processes.brick(name, brick).is_some() {
             return Refusal::new(format!("{brick} does not stop: see the log of glusterd"));
@@ -178,7 +186,34 @@ impl BrickSupervisor {
             // Any running brick is better than none.
             let _ = self.start(volume, brick, Implementation::Lockstep, port);
             Refusal::new(format!("{brick}: {error}"))
-        })
+        })?;
+        // The next brick of the set may be switched as soon as this returns. A client that has ended never comes back.
+        let until = Instant::now() + RECONNECT_TIMEOUT;
+        while self.count_clients(name, brick) < clients && Instant::now() < until {
+            threads::sleep(RECONNECT_POLL);
+        }
+        Ok(())
+    }
+
+    fn count_clients(&self, volume: &str, brick: &Brick) -> usize {
+        let socket = self.processes.brick_socket(volume, brick);
+        brick_ops::clients(&socket, &brick.path).map_or(0, |clients| clients.len())
+    }
+
+    /// Stops the bricks that the pool's latest configuration does not run. Returns false if that is not known yet.
+    pub fn stop_strays(&self, consensus: &Consensus) -> bool {
+        let has_strays = !stray_bricks::find(&self.local, &self.processes, &self.local.pool()).is_empty();
+        if has_strays {
+            if consensus.catch_up().is_err() {
+                return false;
+            }
+            self.local.configuration.wait_until_reconciled();
+            let pool = self.local.pool();
+            for stray in stray_bricks::find(&self.local, &self.processes, &pool) {
+                stray.stop(&self.local, &self.processes);
+            }
+        }
+        true
     }
 
     /// Stops the bricks that the successor of this server's pool has removed from their volumes.

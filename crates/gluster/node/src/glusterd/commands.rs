@@ -131,7 +131,7 @@ impl Commands {
             }
             Request::Detach { host, force } => self.peer_admin.detach(&host, force)?,
             Request::Adopt { force } => {
-                return self.adoption.adopt(force).map(|remark| Response::Done { remark });
+                return self.adoption.adopt(force, loss).map(|remark| Response::Done { remark });
             }
             Request::HandBack => self.adoption.hand_back()?,
             Request::SwitchBrick { brick, implementation, force } => {

@@ -20,8 +20,18 @@ use super::{holding, parallel, raft_log_path, resolve};
 /// The interval at which a server that has lost its state asks its peers to take it back into the pool.
 const RETRY: Duration = Duration::from_secs(3);
 
+/// The longest such interval for a server with volumes. That is usually not adopted yet, and GlusterFS logs each request.
+const UNADOPTED_RETRY_MAX: Duration = Duration::from_secs(60);
+
 /// How long a server that has accepted an invitation refuses its own commands while it waits for the pool's log.
 const INVITATION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Who wants this server to rejoin its pool. Only an administrator can give up changes that the pool lacks.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Initiative {
+    Administrator,
+    Daemon,
+}
 
 /// Decides which pool this server belongs to. It alone changes the pool's secret while the daemon runs.
 pub struct Membership {
@@ -73,6 +83,12 @@ impl Membership {
             None => pool.volumes.is_empty() && !self.consensus.is_member(),
         });
         if !is_same && !is_free && !is_adopted && !is_returning {
+            if inviter.is_some() && invitation.volumes_digest.is_some() {
+                return InvitationReply::Refused(Refusal(format!(
+                    "its volumes differ from this server's, and have these versions: {}",
+                    takeover::versions(&pool)
+                )));
+            }
             return InvitationReply::Taken;
         }
         if is_adopted && let found @ [_, ..] = &holding::server_findings(&self.local)[..] {
@@ -80,6 +96,9 @@ impl Membership {
         }
         if is_adopted && let problems @ [_, ..] = &takeover::peer_problems(&self.local.settings)[..] {
             return InvitationReply::Refused(Refusal(problems.join("\n")));
+        }
+        if is_adopted && let outdated @ [_, ..] = &takeover::outdated_definitions(&self.local, &pool)[..] {
+            return InvitationReply::Refused(Refusal(outdated.join("\n")));
         }
         if let Some(address) = from {
             self.client.record_address(invitation.from, address.to_canonical());
@@ -159,32 +178,37 @@ impl Membership {
         Ok(())
     }
 
-    /// Rejoins the trusted pool after this server has lost its state. If glusterd's `peers` directory names other
-    /// servers but no volume is known, keeps asking those servers to take this one back.
+    /// Rejoins the trusted pool after this server has lost its log. If glusterd's `peers` directory names other servers,
+    /// keeps asking those to take this one back.
     pub fn rejoin_if_lost(&self) {
         let mut last: Option<Refusal> = None;
+        let mut delay = RETRY;
         loop {
             let pool = self.local.pool();
             let hosts = self.stored_hosts();
             if hosts.is_empty()
-                || !pool.volumes.is_empty()
-                || self.consensus.is_member() && pool.peers.len() > 1
+                || self.consensus.is_member() && (pool.peers.len() > 1 || !pool.volumes.is_empty())
             {
                 return;
             }
             let mut refusal: Option<Refusal> = None;
             for host in &hosts {
-                match self.request_rejoin(host) {
+                match self.ask_to_rejoin(host, Initiative::Daemon) {
                     Ok(true) => return,
                     Ok(false) => {}
                     Err(new) => refusal = refusal.or(Some(new)),
                 }
             }
-            if let Some(refusal) = refusal.as_ref().filter(|_| refusal != last) {
-                tracing::warn!("cannot rejoin its pool yet: {refusal}");
+            if let Some(why) = &refusal
+                && refusal != last
+            {
+                tracing::warn!("cannot rejoin its pool yet: {why}");
             }
             last = refusal;
-            threads::sleep(RETRY);
+            threads::sleep(delay);
+            if !pool.volumes.is_empty() {
+                delay = (delay * 2).min(UNADOPTED_RETRY_MAX);
+            }
         }
     }
 
@@ -202,12 +226,23 @@ impl Membership {
     /// Asks the server `host` to take this one back. Returns false if that server is unreachable or its pool
     /// is not missing this one.
     pub fn request_rejoin(&self, host: &str) -> Result<bool, Refusal> {
+        self.ask_to_rejoin(host, Initiative::Administrator)
+    }
+
+    fn ask_to_rejoin(&self, host: &str, initiative: Initiative) -> Result<bool, Refusal> {
         if !self.may_rejoin() {
             return Ok(false);
         }
-        let volumes =
-            self.local.pool().volumes.iter().map(|volume| (volume.name.clone(), volume.id)).collect();
-        let request = RejoinRequest { id: self.local.id, token: self.secret.current().token(), volumes };
+        let pool = self.local.pool();
+        let mut request = RejoinRequest {
+            id: self.local.id,
+            token: self.secret.current().token(),
+            volumes: pool.volumes.iter().map(|volume| (volume.name.clone(), volume.id)).collect(),
+            kept_versions: Vec::new(),
+        };
+        if initiative == Initiative::Daemon {
+            request.kept_versions = pool.volumes.iter().map(|volume| (volume.id, volume.version)).collect();
+        }
         for address in resolve::addresses(host) {
             match peers::send_rejoin_request(self.client.route(address), &request) {
                 Ok(RejoinReply::Granted) => return Ok(true),

@@ -102,6 +102,10 @@ pub struct RejoinRequest {
     /// The names and ids of the volumes in the configuration files of the server that asks to rejoin the
     /// pool.
     pub volumes: Vec<(String, Uuid)>,
+    /// The ids and versions of those volumes, if the daemon asks by itself. It is then taken back only if it has been a
+    /// voter, and would lose no change.
+    #[serde(default)]
+    pub kept_versions: Vec<(Uuid, u32)>,
 }
 
 /// The reply to a [`RejoinRequest`].

@@ -6,13 +6,15 @@ mod starter;
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gluster_api::{Brick, Geometry, Implementation, Volume, VolumeState};
 use gluster_conf::findings::Component;
 use gluster_engine::pool::{Change, Pool};
-use threads::mpsc::Receiver;
+use threads::mpsc::{Receiver, channel};
 
 use super::admission::ServiceRecord;
+use super::brick_path;
 use super::brick_supervisor::BrickSupervisor;
 use super::consensus::{Committed, raft_id};
 use super::hooks::Hooks;
@@ -30,7 +32,11 @@ use super::standing::StandingCheck;
 use super::store_writer::StoreWriter;
 use super::volfiles::Volfiles;
 use super::watchers::Watchers;
+use crate::outline::Outline;
 pub use starter::BrickStarter;
+
+/// How long the disk of a brick that has left its volume may delay other work.
+const RETIREMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether a configuration change requires starting the bricks of the volume `name`: `volume start`,
 /// `add-brick` or `replace-brick`. Other changes do not restart a brick that an administrator has killed.
@@ -41,6 +47,23 @@ fn starts_bricks(change: &Change, name: &str) -> bool {
         | Change::ReplaceBrick { volume, .. } => volume == name,
         _ => false,
     }
+}
+
+/// Tells the directory of a brick that it has left `volume`. Its disk may have failed or may hang, so that is only tried.
+fn mark_retired(volume: &Volume, brick: &Brick) {
+    let outline = Outline::of(volume);
+    let volume_id = volume.id;
+    let brick = brick.clone();
+    let (done, finished) = channel::<()>();
+    threads::spawn(move || {
+        if brick_path::is_marked(&brick.path, volume_id)
+            && let Err(error) = outline.record(&brick)
+        {
+            tracing::info!("cannot record in {brick} that it has left its volume: {error}");
+        }
+        drop(done);
+    });
+    let _ = finished.recv_timeout(RETIREMENT_TIMEOUT);
 }
 
 /// The one thread that acts on committed configurations, in their order.
@@ -96,7 +119,9 @@ impl Reconciler {
             for old in &before.volumes {
                 let new = pool.volumes.iter().find(|volume| volume.id == old.id);
                 self.stop_obsolete(old, new);
-                if let Some(new) = new.filter(|new| new.bricks != old.bricks) {
+                if let Some(new) = new.filter(|new| {
+                    new.bricks != old.bricks || !Outline::of(new).agrees_with(&Outline::of(old))
+                }) {
                     for brick in self.local.bricks(new) {
                         ServiceRecord::new(&self.local, new.id, brick).update_place(new);
                     }
@@ -118,7 +143,7 @@ impl Reconciler {
                         old.is_held(Component::Bricks) && !volume.is_held(Component::Bricks)
                     });
                 match old.map_or(Ok(()), |old| self.marker.mark_new_replicas(old, volume, &changes)) {
-                    Ok(()) if should_start => self.starter.start_bricks(old, volume, &changes),
+                    Ok(()) if should_start => self.starter.start_bricks(old, volume, &changes, is_replicated),
                     Ok(()) => {}
                     Err(error) => tracing::error!(
                         "volume {}: cannot bring a new replica into service: {error:#}",
@@ -169,6 +194,9 @@ impl Reconciler {
         }
         let stays = |brick: &Brick| new.is_some_and(|new| self.local.brick(new, &brick.path).is_ok());
         for brick in self.local.bricks(old).filter(|brick| !stays(brick)) {
+            if let Some(new) = new {
+                mark_retired(new, brick);
+            }
             let record = ServiceRecord::new(&self.local, old.id, brick);
             let _ = record.forget().and(record.end_reset());
         }

@@ -156,11 +156,16 @@ impl Settings {
     }
 
     pub fn brick_pid(&self, volume: &str, brick: &Brick) -> PathBuf {
-        self.run.join(&self.volumes).join(volume).join(format!(
+        self.brick_pid_directory().join(volume).join(format!(
             "{}-{}.pid",
             brick.host,
             flatten_path(&brick.path)
         ))
+    }
+
+    /// The directory that has a subdirectory with pid files for each volume.
+    pub fn brick_pid_directory(&self) -> PathBuf {
+        self.run.join(&self.volumes)
     }
 
     /// The path of a brick's management socket. It is a hash, to stay short however long the brick's path is

@@ -142,9 +142,10 @@ impl StandingCheck {
     }
 
     /// Leaves the pool if this server has been detached without being told, and stops the bricks that a new pool has
-    /// removed or that were bypassed. Never returns.
+    /// removed, that were bypassed, or that run without being configured to. Never returns.
     pub fn watch(&self) {
         let mut asked_at: Option<Instant> = None;
+        let mut has_swept = false;
         loop {
             let pool = self.local.pool();
             self.local.succession.forget_unless_replaced(&pool);
@@ -156,6 +157,10 @@ impl StandingCheck {
                     self.membership.leave_unless_changed(&pool);
                 }
             }
+            // A server that is alone may have lost its pool, and its bricks serve until it has rejoined.
+            let is_in_pool =
+                is_led && self.consensus.is_member() && pool.peers.len() > 1 && !pool.is_handed_back;
+            has_swept = is_in_pool && (has_swept || self.bricks.stop_strays(&self.consensus));
             self.bricks.stop_removed_by_successor();
             self.bricks.stop_bypassed();
             threads::sleep(CHECK_INTERVAL);

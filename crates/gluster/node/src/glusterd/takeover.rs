@@ -14,16 +14,20 @@ use gluster_format::store::StoreFile;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
+use super::local_server::LocalServer;
 use super::settings::Settings;
 use super::store_files::{read, write_atomically};
 use super::{geo, random, snapshots};
+use crate::outline;
 
 /// Reads this server's UUID (`MYUUID`) from `glusterd.info`, or creates one.
 pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
     let path = settings.directory.join("glusterd.info");
     if path.exists() {
         let file = read(&path)?;
-        if let Some(id) = file.get("UUID").and_then(|id| Uuid::try_parse(id).ok()) {
+        if let Some(id) = file.get("UUID").and_then(|id| Uuid::try_parse(id).ok())
+            && !id.is_nil()
+        {
             return Ok(id);
         }
         // A new UUID is harmless while no volume or peer refers to the old one.
@@ -129,6 +133,13 @@ pub fn peer_problems(settings: &Settings) -> Vec<String> {
     peer_files(settings).into_iter().filter_map(problem).collect()
 }
 
+/// One line for each volume whose definition one of this server's bricks knows to be outdated.
+pub fn outdated_definitions(local: &LocalServer, pool: &Pool) -> Vec<String> {
+    let refusal =
+        |volume| local.bricks(volume).find_map(|brick| outline::check_definition(volume, brick).err());
+    pool.volumes.iter().filter_map(refusal).map(|refusal| refusal.0).collect()
+}
+
 /// Reads `quota.conf` and `quota.cksum` from a volume's directory. GlusterFS takes a missing file for an empty one.
 fn read_limits(directory: &Path, record: &mut QuotaRecord) -> anyhow::Result<()> {
     let conf = directory.join("quota.conf");
@@ -159,6 +170,13 @@ pub fn op_version(settings: &Settings) -> anyhow::Result<Option<u32>> {
         })
     };
     read(&path)?.get("operating-version").map(parse).transpose()
+}
+
+/// Each volume with the number of its changes, for a message.
+pub fn versions(pool: &Pool) -> String {
+    let each: Vec<String> =
+        pool.volumes.iter().map(|volume| format!("{} {}", volume.name, volume.version)).collect();
+    if each.is_empty() { "none".to_owned() } else { each.join(", ") }
 }
 
 /// A digest of all volumes' configuration. It proves that two servers have the same store, and outsiders

@@ -20,6 +20,7 @@ use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::random;
 use crate::glusterd::replicas::has_entries;
 use crate::glusterd::store_files::write_atomically;
+use crate::outline::Outline;
 use crate::place::Place;
 
 const STAMP_BYTES_MAX: u64 = 16 << 10;
@@ -219,10 +220,11 @@ impl<'a> ServiceRecord<'a> {
         self.update_place(volume);
     }
 
-    /// Records the brick's [`Place`] in its directory, unless another directory has taken that one's path.
+    /// Records the brick's [`Place`] and the volume's [`Outline`] in its directory, unless another directory has taken that one's path.
     pub fn update_place(&self, volume: &Volume) {
         if self.is_current() {
             self.log_failure(Place::record(volume, self.brick));
+            self.log_failure(Outline::of(volume).record(self.brick));
         }
     }
 

@@ -54,6 +54,7 @@ pub struct RaftStorage {
     /// The latest Raft snapshot. Its data is the pool's configuration as of the snapshot's log index, as
     /// JSON.
     snapshot: Snapshot,
+    is_snapshot_handed_back: bool,
     entries: Vec<Entry>,
     pool: Arc<Pool>,
     members: ConfState,
@@ -110,6 +111,7 @@ impl RaftStorage {
             raft_id,
             hard_state: HardState::default(),
             snapshot: Snapshot::default(),
+            is_snapshot_handed_back: false,
             entries: Vec::new(),
             pool: Arc::default(),
             members: ConfState::default(),
@@ -193,6 +195,7 @@ impl RaftStorage {
         self.members = metadata.get_conf_state().clone();
         self.applied = Position { term: metadata.term, index: metadata.index };
         self.snapshot = snapshot;
+        self.is_snapshot_handed_back = self.pool.is_handed_back;
         Ok(())
     }
 
@@ -240,13 +243,13 @@ impl RaftStorage {
         self.members = members;
     }
 
-    /// Records the last applied entry, and compacts the log if it is long. Also
-    /// compacts it once the pool has been handed back to GlusterFS's `glusterd`, so that a reader of the log
-    /// file sees this without replaying entries.
+    /// Records the last applied entry, and compacts the log if it is long. Also compacts it when the pool is handed back
+    /// or adopted again, because a starting daemon decides from the snapshot alone whether the log still counts.
     pub(super) fn applied_to(&mut self, applied: Position) {
         self.applied = applied;
-        if self.entries.len() > ENTRIES_MAX || self.pool.is_handed_back {
+        if self.entries.len() > ENTRIES_MAX || self.pool.is_handed_back || self.is_snapshot_handed_back {
             self.snapshot = self.current_snapshot();
+            self.is_snapshot_handed_back = self.pool.is_handed_back;
             self.entries.retain(|entry| entry.index > applied.index);
         }
     }

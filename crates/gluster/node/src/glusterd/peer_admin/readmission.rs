@@ -6,7 +6,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use gluster_api::{Refusal, outcome};
+use gluster_api::{Refusal, Volume, outcome};
 use gluster_engine::pool::Peer;
 
 use super::PeerAdmin;
@@ -26,6 +26,13 @@ impl PeerAdmin {
         let Some(peer) = pool.peer(request.id).filter(|peer| is_open && peer.id != self.local.id) else {
             return RejoinReply::NotMissed;
         };
+        // A server that has never been adopted waits for `gluster adopt` and its checks.
+        if !request.kept_versions.is_empty() && !self.roster(None).voters.contains(&peer.id) {
+            return RejoinReply::NotMissed;
+        }
+        let is_ahead = |volume: &&Volume| {
+            request.kept_versions.iter().any(|(id, version)| *id == volume.id && *version > volume.version)
+        };
         let name = peer.name();
         let is_named = peer.names.iter().any(|name| resolve::addresses(name).contains(&address));
         let is_known = |id| pool.volumes.iter().any(|volume| volume.id == id);
@@ -40,6 +47,12 @@ impl PeerAdmin {
             Refusal::new(format!(
                 "this server has the volume {volume}, which the pool does not have. Stop glusterd, move vols/{volume} out of its \
                  working directory, and try again"
+            ))
+        } else if let Some(volume) = pool.volumes.iter().find(is_ahead) {
+            Refusal::new(format!(
+                "this server has a later version of the volume {} than the pool. Compare 'gluster volume info' on both. To \
+                 give this server's up, run 'gluster volume sync' here",
+                volume.name
             ))
         } else {
             self.invite_back(peer, address, Some(request.token))

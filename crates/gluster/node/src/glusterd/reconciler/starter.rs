@@ -22,6 +22,7 @@ use crate::glusterd::new_bricks::HealMarker;
 use crate::glusterd::processes::Processes;
 use crate::glusterd::standing::Standing;
 use crate::glusterd::{brick_path, expected_mounts, replicas, snapshots};
+use crate::outline;
 
 /// The interval between attempts to start a delayed brick.
 const RETRY: Duration = Duration::from_secs(3);
@@ -97,8 +98,15 @@ impl BrickStarter {
         }
     }
 
-    /// Starts this server's bricks of a volume that are not running. `old` is the volume before `changes`.
-    pub fn start_bricks(&mut self, old: Option<&Volume>, volume: &Volume, changes: &[Change]) {
+    /// Starts this server's bricks of a volume that are not running. `old` is the volume before `changes`. Unless
+    /// `is_replicated`, the volume was read from this server's store, which may be from an old backup.
+    pub fn start_bricks(
+        &mut self,
+        old: Option<&Volume>,
+        volume: &Volume,
+        changes: &[Change],
+        is_replicated: bool,
+    ) {
         // Without `old`, the changes are being replayed after a restart.
         let force =
             old.is_some() && changes.contains(&Change::Start { volume: volume.name.clone(), force: true });
@@ -131,6 +139,14 @@ impl BrickStarter {
             let reason = self.reason_to_stay_stopped(volume, brick);
             reason.inspect(|reason| tracing::info!("brick {brick} stays stopped: {reason}")).is_none()
         });
+        if !is_replicated {
+            bricks.retain(|brick| {
+                let checked = outline::check_definition(volume, brick);
+                checked
+                    .inspect_err(|refusal| tracing::error!("brick {brick} cannot be started: {refusal}"))
+                    .is_ok()
+            });
+        }
         bricks.retain(|brick| {
             let ready = snapshots::make_ready(volume, brick);
             ready.inspect_err(|error| tracing::error!("brick {brick} cannot be started: {error:#}")).is_ok()

@@ -1,0 +1,84 @@
+//! Records on a brick's disk those facts about its volume without which its files are misread.
+//!
+//! A configuration that was restored from an old backup can name bricks that have been retired since, lack new ones, or
+//! lack sharding. Nothing in it shows that, but the bricks have seen the later version.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use gluster_api::{Brick, Refusal, Volume};
+use gluster_conf::options::{self, SHARD};
+use gluster_format::brick::INTERNAL_DIR;
+use os::atomic_file::{self, Durability};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Outline {
+    volume_id: Uuid,
+    /// The version of the volume from which the rest has held.
+    version: u32,
+    /// All bricks as `HOST:PATH`, in order. A brick that has left keeps the first outline without itself.
+    bricks: Vec<String>,
+    is_sharded: bool,
+}
+
+fn file_in(brick: &Brick) -> PathBuf {
+    Path::new(&brick.path).join(INTERNAL_DIR).join("lockstep-volume")
+}
+
+impl Outline {
+    pub fn of(volume: &Volume) -> Self {
+        Self {
+            volume_id: volume.id,
+            version: volume.version,
+            bricks: volume.bricks.iter().map(Brick::to_string).collect(),
+            is_sharded: options::is_on(&volume.options, SHARD),
+        }
+    }
+
+    /// Whether both outlines read the bricks in the same way, whatever their versions.
+    pub fn agrees_with(&self, other: &Self) -> bool {
+        self.bricks == other.bricks && self.is_sharded == other.is_sharded
+    }
+
+    /// Ignores another volume's outline, which a clone or a re-created volume inherits.
+    fn stored_on(&self, brick: &Brick) -> Option<Self> {
+        let reader = io::BufReader::new(File::open(file_in(brick)).ok()?.take(FILE_BYTES_MAX));
+        serde_json::from_reader(reader).ok().filter(|stored: &Self| stored.volume_id == self.volume_id)
+    }
+
+    /// Writes this outline into the brick's directory, unless that has the same or a later one.
+    pub fn record(&self, brick: &Brick) -> io::Result<()> {
+        if self
+            .stored_on(brick)
+            .is_some_and(|stored| stored.version > self.version || stored.agrees_with(self))
+        {
+            return Ok(());
+        }
+        atomic_file::replace(&file_in(brick), &serde_json::to_vec(self)?, 0o600, Durability::Synced)
+    }
+}
+
+/// Refuses a stored definition of a volume that the directory of one of its local bricks knows to be outdated.
+pub fn check_definition(volume: &Volume, brick: &Brick) -> Result<(), Refusal> {
+    let defined = Outline::of(volume);
+    let Some(stored) = defined.stored_on(brick) else { return Ok(()) };
+    if stored.version <= defined.version || stored.agrees_with(&defined) {
+        return Ok(());
+    }
+    let later = if stored.bricks == defined.bricks {
+        format!("{SHARD} {}", if stored.is_sharded { "on" } else { "off" })
+    } else {
+        format!("the bricks {}", stored.bricks.join(" "))
+    };
+    Refusal::new(format!(
+        "the definition of volume {name} is outdated: {brick} has seen a later one, with {later}. Restore a later backup. If \
+         there is none, move vols/{name} out of glusterd's working directory on all servers, restart glusterd, and create \
+         the volume again from its latest bricks",
+        name = volume.name
+    ))
+}

@@ -1,0 +1,151 @@
+//! A pool that is adopted from stored files neither loses a server nor serves an outdated definition.
+
+use testing_lab::{TestLab, can_run};
+
+use super::{GLUSTER, START_GLUSTERD, STOP_GLUSTERD, TIMEOUT, await_healed, gluster, servers};
+
+const ALL: [&str; 3] = ["a", "b", "c"];
+
+const HAS_ALL_PEERS: &str = "test $(gluster peer status | grep -c 'Peer in Cluster (Connected)') = 2";
+
+fn pool(test: &str) -> TestLab {
+    let lab = servers(test, &ALL);
+    lab.inside("a", "gluster peer probe b && gluster peer probe c");
+    gluster(&lab, "a", "volume create v replica 3 a:/bricks/v b:/bricks/v c:/bricks/v");
+    gluster(&lab, "a", "volume start v");
+    lab
+}
+
+fn on_all(lab: &TestLab, script: &str) {
+    for server in ALL {
+        lab.inside(server, script);
+    }
+}
+
+#[track_caller]
+fn is_refused(lab: &TestLab, server: &str, words: &str, reason: &str) {
+    let output = lab.expect_status(server, &format!("{GLUSTER} {words}"), 1);
+    assert!(output.contains(reason), "{words}: {output}");
+}
+
+/// Loses the configuration and all processes on every server, and restores the backup `name`.
+fn restore_all(lab: &TestLab, name: &str) {
+    on_all(
+        lab,
+        &format!("{STOP_GLUSTERD}; pkill -9 -f '[g]lusterfsd|[g]lustershd'; rm -r /var/lib/glusterd"),
+    );
+    on_all(lab, &format!("lockstep backup restore --shared /root/{name} && {START_GLUSTERD}"));
+}
+
+#[test]
+fn a_cancelled_hand_back_outlasts_restarts() {
+    if !can_run("a_cancelled_hand_back_outlasts_restarts") {
+        return;
+    }
+    let lab = pool("readopt");
+    gluster(&lab, "a", "hand-back");
+    lab.inside("c", STOP_GLUSTERD);
+    gluster(&lab, "a", "adopt force");
+    gluster(&lab, "a", "volume set v network.ping-timeout 23");
+    lab.wait_until(TIMEOUT, "b", "gluster volume info v | grep -x 'network.ping-timeout: 23'");
+    lab.inside("b", &format!("{STOP_GLUSTERD}; {START_GLUSTERD}"));
+    lab.wait_until(TIMEOUT, "b", "gluster volume set v network.ping-timeout 24");
+
+    // This server still takes the pool for handed back.
+    lab.inside("c", START_GLUSTERD);
+    lab.wait_until(TIMEOUT, "c", "gluster volume info v | grep -x 'network.ping-timeout: 24'");
+    lab.wait_until(TIMEOUT, "a", HAS_ALL_PEERS);
+}
+
+#[test]
+fn a_minority_with_an_older_store_does_not_take_the_pool() {
+    if !can_run("a_minority_with_an_older_store_does_not_take_the_pool") {
+        return;
+    }
+    let lab = pool("minority");
+    lab.inside("c", STOP_GLUSTERD);
+    gluster(&lab, "a", "volume set v network.ping-timeout 23");
+    lab.wait_until(TIMEOUT, "b", "grep ping-timeout /var/lib/glusterd/vols/v/info");
+    lab.inside("a", STOP_GLUSTERD);
+    lab.inside("b", STOP_GLUSTERD);
+    on_all(&lab, "rm -r /var/lib/glusterd/lockstep");
+
+    lab.inside("c", START_GLUSTERD);
+    is_refused(&lab, "c", "adopt force", "no majority answers");
+    lab.inside("a", START_GLUSTERD);
+    lab.inside("b", START_GLUSTERD);
+    is_refused(&lab, "a", "adopt", "c: its volumes differ from this server's, and have these versions: v ");
+
+    lab.inside("c", STOP_GLUSTERD);
+    gluster(&lab, "a", "adopt force");
+    lab.inside("c", START_GLUSTERD);
+    is_refused(&lab, "a", "adopt", "run 'gluster volume sync' instead");
+    gluster(&lab, "c", "volume sync a");
+    lab.wait_until(TIMEOUT, "c", "gluster volume info v | grep -x 'network.ping-timeout: 23'");
+    lab.wait_until(TIMEOUT, "a", HAS_ALL_PEERS);
+}
+
+#[test]
+fn a_backup_from_before_sharding_or_a_replacement_is_not_served() {
+    if !can_run("a_backup_from_before_sharding_or_a_replacement_is_not_served") {
+        return;
+    }
+    let lab = pool("outdated");
+    let back_up = |name: &str, line: &str| {
+        for server in ALL {
+            lab.wait_until(TIMEOUT, server, &format!("grep -r '{line}' /var/lib/glusterd/vols/v/info"));
+            lab.inside(server, &format!("lockstep backup create /root/{name}"));
+        }
+    };
+    back_up("plain", "status=1");
+    gluster(&lab, "a", "volume set v features.shard on");
+    back_up("sharded", "features.shard=on");
+    restore_all(&lab, "plain");
+    is_refused(&lab, "a", "adopt", "has seen a later one, with features.shard on");
+    on_all(&lab, "! pgrep -f '[g]lusterfsd'");
+
+    restore_all(&lab, "sharded");
+    gluster(&lab, "a", "adopt");
+    for server in ["a", "b"] {
+        await_healed(&lab, "a", 3);
+        gluster(
+            &lab,
+            "a",
+            &format!("volume replace-brick v {server}:/bricks/v {server}:/bricks/w commit force"),
+        );
+    }
+    back_up("replaced", "b:-bricks-w");
+    gluster(&lab, "a", "volume set v network.ping-timeout 23");
+    restore_all(&lab, "sharded");
+    is_refused(
+        &lab,
+        "c",
+        "adopt",
+        "has seen a later one, with the bricks a:/bricks/w b:/bricks/w c:/bricks/v",
+    );
+    on_all(&lab, "! pgrep -f '[g]lusterfsd'");
+
+    // A backup that only lacks an option is good enough.
+    restore_all(&lab, "replaced");
+    gluster(&lab, "a", "adopt");
+    await_healed(&lab, "a", 3);
+}
+
+#[test]
+fn a_restored_server_stops_the_bricks_that_the_pool_has_given_up() {
+    if !can_run("a_restored_server_stops_the_bricks_that_the_pool_has_given_up") {
+        return;
+    }
+    let lab = pool("strays");
+    gluster(&lab, "a", "volume create other replica 3 a:/bricks/other b:/bricks/other c:/bricks/other");
+    gluster(&lab, "a", "volume create kept c:/bricks/kept");
+    lab.inside("a", "gluster volume start other && gluster volume start kept");
+    let kept = lab.inside("c", "pgrep -f '[v]ols/kept/kept.c'");
+    lab.inside("c", &format!("lockstep backup create /root/c && {STOP_GLUSTERD}; rm -r /var/lib/glusterd"));
+    gluster(&lab, "a", "volume stop v force");
+    gluster(&lab, "a", "--accept-data-loss volume remove-brick other replica 2 c:/bricks/other force");
+
+    lab.inside("c", &format!("lockstep backup restore /root/c && {START_GLUSTERD}"));
+    lab.wait_until(TIMEOUT, "c", "! pgrep -f '[g]lusterfsd.*vols/(v|other)/'");
+    assert_eq!(lab.inside("c", "pgrep -f '[v]ols/kept/kept.c'"), kept);
+}
