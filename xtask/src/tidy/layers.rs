@@ -157,6 +157,7 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("fuse", "block"),
     ("gfs2-check", "gfs2-fs"),
     ("gluster-conf", "gluster-format"),
+    ("gluster-connections", "gluster-mount-options"),
     ("gluster-mount-options", "mount-options"),
     ("gluster-rpc", "logging"),
     ("gluster-rpc", "observe"),

@@ -1,6 +1,8 @@
 //! The programs that use a volume without mounting it: `glustershd`, `glfsheal`, `gluster-rebalance`, `quotad` and
 //! `gluster-quota`. Also `mount-health`, which asks a running mount.
 
+#![forbid(unsafe_code)]
+
 mod glfsheal;
 mod glustershd;
 mod mount_health;
