@@ -10,7 +10,7 @@ use std::task::Poll;
 use std::thread::JoinHandle;
 
 use fuse::abi::{InitFlags, opcode};
-use fuse::{Answer, Call, Errno, InitOptions, Operation, Received, Server, Session};
+use fuse::{Answer, Call, Errno, InitOptions, Operation, Server, Session};
 use kernel::{attach, can_mount};
 use rustix::event::{PollFd, PollFlags, Timespec};
 
@@ -135,26 +135,13 @@ fn an_interrupt_that_the_dead_server_read_is_repeated() {
 }
 
 #[test]
-fn a_mount_outlives_a_server_that_stored_no_requests() {
-    if !can_mount("a_mount_outlives_a_server_that_stored_no_requests") {
+fn a_session_is_not_resumed_without_its_stored_requests() {
+    if !can_mount("a_session_is_not_resumed_without_its_stored_requests") {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
-    let stat = || {
-        let path = directory.path().join("file");
-        std::thread::spawn(move || rustix::fs::stat(path).map(|found| found.st_size))
-    };
-    let mut first = Session::start(attach(directory.path(), false), &INIT_OPTIONS).unwrap();
-    let client = stat();
-    assert!(matches!(first.receive().unwrap(), Received::Message(_)));
-    let server = Server::resume(copies(first.descriptors()), first.negotiated()).unwrap();
-    drop(first);
-    assert_eq!(client.join().unwrap(), Err(Errno::CONNABORTED));
-
-    server.stop_blocking().unwrap();
-    let client = stat();
-    let mut mounted = Mounted { server, directory };
-    let lookup = mounted.next(opcode::LOOKUP);
-    mounted.crash(lookup);
-    assert_eq!(mounted.join(client), Ok(10));
+    let first = Session::start(attach(directory.path(), false), &INIT_OPTIONS).unwrap();
+    let resumed = Server::resume(copies(first.descriptors()), first.negotiated());
+    fuse::detach(directory.path()).unwrap();
+    assert_eq!(resumed.err().map(|error| error.kind()), Some(std::io::ErrorKind::InvalidInput));
 }
