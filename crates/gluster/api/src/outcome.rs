@@ -73,6 +73,7 @@ impl Request {
             | Self::Options
             | Self::OpVersion
             | Self::WorkingDirectory
+            | Self::Workers
             | Self::Volfile { .. }
             | Self::GetState { .. }
             | Self::Status { .. }

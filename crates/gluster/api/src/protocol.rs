@@ -260,6 +260,8 @@ pub enum Request {
     },
     /// `system:: getwd`: returns glusterd's working directory.
     WorkingDirectory,
+    /// `system:: workers`: returns a table of glusterd's background jobs.
+    Workers,
     /// `system:: uuid reset`: makes `glusterd` restart with a new UUID.
     ResetIdentity,
     /// `system:: getspec`: returns a volume's client volfile.

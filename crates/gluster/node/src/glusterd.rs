@@ -43,6 +43,7 @@ mod membership;
 mod multiplexing;
 mod new_bricks;
 mod option_changes;
+mod original_bricks;
 mod overlap;
 mod parallel;
 mod peer_admin;
@@ -85,6 +86,7 @@ mod takeover;
 mod volfiles;
 mod volume_admin;
 mod watchers;
+mod workers;
 
 use std::ffi::OsString;
 use std::fs::File;

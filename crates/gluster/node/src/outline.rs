@@ -45,6 +45,25 @@ impl Outline {
         self.bricks == other.bricks && self.is_sharded == other.is_sharded
     }
 
+    /// Whether this outline is of a later version of `volume`.
+    pub fn is_later_than(&self, volume: &Volume) -> bool {
+        self.volume_id == volume.id && self.version > volume.version
+    }
+
+    /// What would no longer be served if `volume` took the place of the definition with this outline.
+    pub fn surplus_over(&self, volume: &Volume) -> Vec<String> {
+        let other = Self::of(volume);
+        if self.volume_id != other.volume_id {
+            return Vec::new();
+        }
+        let bricks = self.bricks.iter().filter(|brick| !other.bricks.contains(brick));
+        let mut surplus: Vec<String> = bricks.map(|brick| format!("the brick {brick}")).collect();
+        if self.is_sharded && !other.is_sharded {
+            surplus.push(SHARD.to_owned());
+        }
+        surplus
+    }
+
     /// Ignores another volume's outline, which a clone or a re-created volume inherits.
     fn stored_on(&self, brick: &Brick) -> Option<Self> {
         let reader = io::BufReader::new(File::open(file_in(brick)).ok()?.take(FILE_BYTES_MAX));

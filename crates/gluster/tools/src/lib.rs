@@ -124,6 +124,7 @@ fn command(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
             geo::key_command(gluster, rest)
         }
         ["system::", "getwd"] => Ok(request_text(gluster, &Request::WorkingDirectory)? + "\n"),
+        ["system::", "workers"] => request_text(gluster, &Request::Workers),
         ["system::", "getspec", name] => {
             request_text(gluster, &Request::Volfile { volume: (*name).to_owned() })
         }

@@ -192,6 +192,7 @@ const UNLISTED: &[(&str, &str)] = &[
     ("system:: copy file [<filename>]", ""),
     ("system:: execute <command> [<args>]", ""),
     ("system:: getwd", ""),
+    ("system:: workers", ""),
     ("system:: getspec <VOLNAME>", ""),
     ("system:: uuid get", ""),
     ("system:: uuid reset", ""),

@@ -155,6 +155,7 @@ const BRICKS: &[Scenario<GlusterContext>] = &[
     scenario("a-dispersed-pool-taken-over-and-handed-back", false, |_| {
         takeover::there_and_back("disperse 4 redundancy 1")
     }),
+    scenario("pending-heals-taken-over", false, |_| takeover::pending_heals()),
     scenario("multiplexed-bricks-taken-over", false, |_| takeover::multiplexed()),
     scenario("processes-multiplexed-bricks", false, |_| processes::multiplexed_bricks()),
     scenario("processes-self-heal-daemon", false, |_| processes::self_heal_daemon()),

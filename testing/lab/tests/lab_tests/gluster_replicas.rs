@@ -529,3 +529,19 @@ fn overlapping_direct_writes_leave_the_replicas_equal() {
     }
     lab.inside("a", "umount /v");
 }
+
+#[test]
+fn a_worker_is_idle_until_the_configuration_gives_it_work() {
+    if !can_run("a_worker_is_idle_until_the_configuration_gives_it_work") {
+        return;
+    }
+    let lab = servers("workers", &["a"]);
+    let await_state = |state: &str| {
+        lab.wait_until(TIMEOUT, "a", &format!("gluster system:: workers | grep -E '^self-heal +{state} '"));
+    };
+    await_state("idle");
+    gluster(&lab, "a", "volume create v a:/bricks/v");
+    await_state("waiting for a timer");
+    gluster(&lab, "a", "volume delete v");
+    await_state("idle");
+}

@@ -187,13 +187,14 @@ impl Adoption {
     /// # Errors
     /// If some servers have not written their stores. The message names them.
     pub fn hand_back(&self) -> Result<(), Refusal> {
-        if !self.local.pool().is_handed_back {
-            let servers: Vec<_> = self.local.pool().peers.iter().map(|peer| peer.id).collect();
-            for (_, reply) in self.servers.request_all(servers.into_iter(), |_| PeerRequest::CheckHandBack) {
-                if let Ok(PeerReply::Refused(refusal)) = reply {
-                    return Err(refusal);
-                }
+        // A repeated command asks too, because a server may have been down for the first.
+        let servers: Vec<_> = self.local.pool().peers.iter().map(|peer| peer.id).collect();
+        for (_, reply) in self.servers.request_all(servers.into_iter(), |_| PeerRequest::CheckHandBack) {
+            if let Ok(PeerReply::Refused(refusal)) = reply {
+                return Err(refusal);
             }
+        }
+        if !self.local.pool().is_handed_back {
             self.local.pool().check_proposal(&Change::HandBack)?;
             self.consensus.propose(Change::HandBack)?;
         }

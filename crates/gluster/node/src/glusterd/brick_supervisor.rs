@@ -19,6 +19,7 @@ use super::processes::Processes;
 use super::server_quorum::{self, WithheldBricks};
 use super::store_writer::StoreWriter;
 use super::volfiles::Volfiles;
+use super::workers::Wake;
 use super::{brick_ops, brick_path, expected_mounts, stray_bricks};
 
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -200,6 +201,27 @@ impl BrickSupervisor {
         brick_ops::clients(&socket, &brick.path).map_or(0, |clients| clients.len())
     }
 
+    /// Refuses while Lockstep keeps a local brick from starting, because GlusterFS would serve whatever its directory holds.
+    pub fn check_for_hand_back(&self) -> Result<(), Refusal> {
+        for volume in &self.local.pool().volumes {
+            for brick in
+                self.local.bricks(volume).filter(|brick| self.processes.brick(&volume.name, brick).is_none())
+            {
+                if ServiceRecord::new(&self.local, volume.id, brick).is_being_reset() {
+                    return Refusal::new(format!(
+                        "{brick} waits for 'reset-brick … commit', and GlusterFS would start it unchecked. Finish the reset first"
+                    ));
+                }
+                if volume.state != VolumeState::Created {
+                    admission::check_start(&self.local, volume, brick).map_err(|refusal| {
+                        Refusal(format!("GlusterFS would serve a wrong directory: {refusal}"))
+                    })?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Stops the bricks that the pool's latest configuration does not run. Returns false if that is not known yet.
     pub fn stop_strays(&self, consensus: &Consensus) -> bool {
         let has_strays = !stray_bricks::find(&self.local, &self.processes, &self.local.pool()).is_empty();
@@ -241,23 +263,20 @@ impl BrickSupervisor {
         }
     }
 
-    /// Stops and restarts bricks as server quorum is lost and regained. Never returns.
-    pub fn enforce_server_quorum(&self) {
-        let mut misses: u32 = 0;
-        loop {
-            threads::sleep(QUORUM_CHECK_INTERVAL);
-            let pool = self.local.pool();
-            let is_lost = pool.volumes.iter().any(is_subject) && !server_quorum::is_met(&self.local, &pool);
-            misses = if is_lost { misses.saturating_add(1) } else { 0 };
-            // The check takes time, and a volume may have been stopped meanwhile.
-            for volume in &self.local.pool().volumes {
-                if misses >= MISSES_MAX && is_subject(volume) {
-                    self.withheld.withhold(volume, self.local.bricks(volume), &self.processes);
-                } else if !is_lost || !is_subject(volume) {
-                    self.start_withheld(volume);
-                }
+    /// Stops and restarts bricks as server quorum is lost and regained. `misses` counts the checks in a row that have failed.
+    pub fn enforce_server_quorum(&self, misses: &mut u32) -> Wake {
+        let pool = self.local.pool();
+        let is_lost = pool.volumes.iter().any(is_subject) && !server_quorum::is_met(&self.local, &pool);
+        *misses = if is_lost { misses.saturating_add(1) } else { 0 };
+        // The check takes time, and a volume may have been stopped meanwhile.
+        for volume in &self.local.pool().volumes {
+            if *misses >= MISSES_MAX && is_subject(volume) {
+                self.withheld.withhold(volume, self.local.bricks(volume), &self.processes);
+            } else if !is_lost || !is_subject(volume) {
+                self.start_withheld(volume);
             }
         }
+        Wake::polling(pool.volumes.iter().any(is_subject), QUORUM_CHECK_INTERVAL)
     }
 
     fn start_withheld(&self, volume: &Volume) {

@@ -125,7 +125,7 @@ impl Commands {
             Request::AcceptingLoss(request) => {
                 return self.execute(*request, Invocation { loss: DataLoss::Accepted, ..invocation });
             }
-            Request::Sync { host, volume } => self.peer_admin.sync(&host, volume.as_deref())?,
+            Request::Sync { host, volume } => self.peer_admin.sync(&host, volume.as_deref(), loss)?,
             Request::Probe { host } => {
                 return self.peer_admin.probe(&host, loss).map(|remark| Response::Done { remark });
             }
@@ -148,6 +148,7 @@ impl Commands {
                 volumes.sort_by(|a, b| a.name.cmp(&b.name));
                 return Ok(Response::Volumes(volumes));
             }
+            Request::Workers => return Ok(Response::Done { remark: Some(self.local.workers.describe()) }),
             Request::WorkingDirectory => {
                 return Ok(Response::Done {
                     remark: Some(self.local.settings.directory.display().to_string()),

@@ -53,6 +53,16 @@ impl Configuration {
         let _ = self.reconciler.send(committed);
     }
 
+    /// How many configurations the reconciler has followed.
+    pub fn reconciled(&self) -> u64 {
+        self.progress().reconciled
+    }
+
+    /// Waits until the reconciler has followed more than `seen` configurations.
+    pub fn wait_for_more_than(&self, seen: u64) {
+        drop(self.progressed.wait_while(self.progress(), |now| now.reconciled <= seen));
+    }
+
     pub fn record_reconciled(&self) {
         self.progress().reconciled += 1;
         self.progressed.notify_all();

@@ -8,11 +8,11 @@ use gluster_rpc::{Listener, Server};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
-use threads::spawn_named as spawn;
 
 use super::host::System;
 use super::manager::Manager;
 use super::settings::Settings;
+use super::workers::spawn;
 use super::{Arguments, roles};
 
 /// The number of threads on which `glusterd` answers clients and peers. Requests are rare, but some wait for
@@ -49,11 +49,13 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     let manager = Manager::start(settings, Arc::new(System), arguments.force_new_pool)?;
     let id = manager.id();
     let Manager { jobs, consensus } = manager;
-    spawn("scrubbing", move || jobs.scrubbing.supervise())?;
-    spawn("snapshot-schedule", move || jobs.snapshots.follow_schedules())?;
-    spawn("snapshot-watch", move || jobs.snapshot_watch.run())?;
-    spawn("geo-sessions", move || jobs.geo.supervise())?;
-    spawn("geo-relays", move || jobs.relays.serve())?;
+    let own = &jobs.commands.local;
+    spawn(own, "scrubbing", &jobs.scrubbing, |job, known| job.supervise(known))?;
+    spawn(own, "original-bricks", &jobs.original_bricks, |job, last| job.count(last))?;
+    spawn(own, "snapshot-schedule", &jobs.snapshots, |job, failed| job.follow_schedules(failed))?;
+    spawn(own, "snapshot-watch", &jobs.snapshot_watch, |job, ()| job.examine())?;
+    spawn(own, "geo-sessions", &jobs.geo, |job, supervision| job.supervise(supervision))?;
+    threads::spawn_named("geo-relays", move || jobs.relays.serve())?;
     let _registration = observe::serve(observe::Program::Glusterd, "", move || jobs.reporter.report());
     let listeners = vec![Listener::Tcp(port), Listener::Unix(local)];
     let server = Arc::new(Server::new(jobs.service, listeners)?);

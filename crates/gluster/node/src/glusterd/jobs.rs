@@ -21,6 +21,7 @@ use super::membership::Membership;
 use super::multiplexing::Multiplexer;
 use super::new_bricks::HealMarker;
 use super::option_changes::OptionChanges;
+use super::original_bricks::OriginalBricks;
 use super::peer_admin::PeerAdmin;
 use super::peer_client::PeerClient;
 use super::peer_monitor::PeerMonitor;
@@ -61,6 +62,7 @@ pub struct Jobs {
     pub commands: Commands,
     pub service: ManagementService,
     pub reporter: Reporter,
+    pub original_bricks: Arc<OriginalBricks>,
     pub peer_monitor: Arc<PeerMonitor>,
     pub membership: Arc<Membership>,
     pub standing: Arc<StandingCheck>,
@@ -121,15 +123,17 @@ impl Jobs {
         });
         let reconciler = own.reconciler(standing.clone());
         let snapshot_watch = Arc::new(SnapshotWatch::new(own.local.clone()));
-        let reporter = Reporter::new(
-            own.local.clone(),
-            own.consensus.clone(),
-            own.peer_monitor.clone(),
-            own.rebalance.clone(),
-            own.self_heal.clone(),
-            snapshot_watch.clone(),
-            own.geo.clone(),
-        );
+        let original_bricks = Arc::new(OriginalBricks::new(own.local.clone(), own.processes.clone()));
+        let reporter = Reporter {
+            local: own.local.clone(),
+            consensus: own.consensus.clone(),
+            peer_monitor: own.peer_monitor.clone(),
+            rebalance: own.rebalance.clone(),
+            self_heal: own.self_heal.clone(),
+            snapshots: snapshot_watch.clone(),
+            geo: own.geo.clone(),
+            original_bricks: original_bricks.clone(),
+        };
         let service = ManagementService {
             local: own.local.clone(),
             processes: own.processes.clone(),
@@ -169,6 +173,7 @@ impl Jobs {
             commands,
             service,
             reporter,
+            original_bricks,
             peer_monitor,
             membership,
             standing,

@@ -10,6 +10,7 @@ use super::configuration::Configuration;
 use super::host::Host;
 use super::settings::Settings;
 use super::succession::{Succession, Successor};
+use super::workers::Workers;
 
 /// This server's identity and settings, and the pool's configuration as it has applied it.
 pub struct LocalServer {
@@ -19,6 +20,7 @@ pub struct LocalServer {
     pub host: Arc<dyn Host>,
     pub configuration: Configuration,
     pub succession: Succession,
+    pub workers: Workers,
 }
 
 impl LocalServer {

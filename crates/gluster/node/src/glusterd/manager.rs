@@ -1,7 +1,6 @@
 //! The part of `glusterd` that manages the pool, its volumes and their bricks. It has no listening sockets and no
 //! signal handlers, so several can run in one simulation.
 
-use std::io;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
@@ -20,22 +19,13 @@ use super::peer_service::PeerService;
 use super::peers::{self, Route, Secret};
 use super::settings::Settings;
 use super::succession::Succession;
+use super::workers::{Workers, spawn};
 use super::{parallel, raft_log_path, resolve, secret_path, takeover};
 
 /// A running `glusterd`, without the threads for the schedules and health of snapshots, geo-replication and scrubbing.
 pub struct Manager {
     pub(super) jobs: Jobs,
     pub(super) consensus: Arc<Consensus>,
-}
-
-/// Runs `task` for a job on a named thread that is never joined.
-fn spawn<J: Send + Sync + 'static>(
-    name: &str,
-    job: &Arc<J>,
-    task: impl FnOnce(Arc<J>) + Send + 'static,
-) -> io::Result<()> {
-    let job = Arc::clone(job);
-    threads::spawn_named(name, move || task(job))
 }
 
 impl Manager {
@@ -54,21 +44,30 @@ impl Manager {
             Hooks::start(&settings.directory).context("cannot create the directories of the hook scripts")?;
         let (consensus, raft_thread) = Consensus::new(storage)?;
         let consensus = Arc::new(consensus);
-        let local =
-            LocalServer { id, settings, host, configuration: Configuration::new(committed), succession };
+        let local = LocalServer {
+            id,
+            settings,
+            host,
+            configuration: Configuration::new(committed),
+            succession,
+            workers: Workers::default(),
+        };
         let (jobs, raft_host, reconciler) = Jobs::new(local, Arc::clone(&consensus), secret)?;
         raft_thread.start(raft_host);
         threads::spawn_named("reconciler", move || reconciler.run(&committed_receiver, &hooks))?;
-        spawn("rebalance", &jobs.rebalance, |job| job.supervise())?;
-        spawn("quota", &jobs.quota, |job| job.supervise())?;
-        spawn("self-heal", &jobs.self_heal, |job| job.supervise())?;
-        spawn("peer-monitor", &jobs.peer_monitor, |job| job.run())?;
-        spawn("protocol", &jobs.protocol, |job| job.follow_upgrades())?;
-        spawn("provisional", &jobs.provisional, |job| job.supervise())?;
-        spawn("server-quorum", &jobs.bricks, |job| job.enforce_server_quorum())?;
-        spawn("snapshot-removal", &jobs.snapshots, |job| job.remove_unused_bricks())?;
-        spawn("standing", &jobs.standing, |job| job.watch())?;
-        spawn("rejoining", &jobs.membership, |job| job.rejoin_if_lost())?;
+        let local = &jobs.commands.local;
+        spawn(local, "rebalance", &jobs.rebalance, |job, ()| job.supervise())?;
+        spawn(local, "quota", &jobs.quota, |job, ()| job.supervise())?;
+        spawn(local, "self-heal", &jobs.self_heal, |job, ()| job.supervise())?;
+        spawn(local, "peer-monitor", &jobs.peer_monitor, |job, ()| job.poll_all())?;
+        spawn(local, "protocol", &jobs.protocol, |job, last| job.follow_upgrades(last))?;
+        spawn(local, "provisional", &jobs.provisional, |job, ()| job.supervise())?;
+        spawn(local, "server-quorum", &jobs.bricks, |job, misses| job.enforce_server_quorum(misses))?;
+        spawn(local, "snapshot-removal", &jobs.snapshots, |job, removals| {
+            job.remove_unused_bricks(removals)
+        })?;
+        spawn(local, "standing", &jobs.standing, |job, checks| job.watch(checks))?;
+        spawn(local, "rejoining", &jobs.membership, |job, last| job.rejoin_if_lost(last))?;
         Ok(Self { jobs, consensus })
     }
 
@@ -109,6 +108,21 @@ fn fetch_logs(
     parallel::map(servers.into_iter().map(routes_to), fetch).into_iter().flatten().collect()
 }
 
+/// Whether a log still holds this server's configuration. If GlusterFS has changed the store, a copy of the log is kept.
+fn is_authoritative(settings: &Settings, storage: &RaftStorage) -> anyhow::Result<bool> {
+    if !storage.is_member() || storage.is_handed_back() {
+        return Ok(false);
+    }
+    let Some(volume) = takeover::changed_volume(settings, &storage.highest_versions()) else {
+        return Ok(true);
+    };
+    let path = raft_log_path(settings);
+    let copy = path.with_extension("superseded");
+    std::fs::copy(&path, &copy).with_context(|| copy.display().to_string())?;
+    tracing::warn!("volume {volume} was changed outside Lockstep, so the pool is not adopted any more");
+    Ok(false)
+}
+
 /// Loads the Raft log that holds the pool's configuration, and the pool's shared secret. A server that is not
 /// a member of a pool gets a new secret and a new log, which imports any volumes from upstream `glusterd`'s
 /// files.
@@ -123,7 +137,7 @@ fn load_pool(
     let storage = RaftStorage::read(&path, id).with_context(|| path.display().to_string())?;
     let secret = Secret::read(&secret_path(settings)).with_context(|| "cannot read the pool's secret")?;
     let (storage, secret) = match (storage, secret) {
-        (Some(storage), Some(secret)) if storage.is_member() && !storage.is_handed_back() => {
+        (Some(storage), Some(secret)) if is_authoritative(settings, &storage)? => {
             if force_new_pool {
                 let copies = fetch_logs(settings, host, id, &secret, storage.other_servers());
                 let successor = succession.successor_of(storage.pool()).map(|it| it.refounding);

@@ -14,8 +14,11 @@ use super::local_server::LocalServer;
 use super::peer_client::PeerClient;
 use super::peers::{self, Invitation, InvitationReply, RejoinReply, RejoinRequest, Secret};
 use super::pool_secret::PoolSecret;
+use super::replicas::DataLoss;
 use super::takeover::{self, volumes_digest};
+use super::workers::Wake;
 use super::{holding, parallel, raft_log_path, resolve};
+use crate::outline::Outline;
 
 /// The interval at which a server that has lost its state asks its peers to take it back into the pool.
 const RETRY: Duration = Duration::from_secs(3);
@@ -29,8 +32,16 @@ const INVITATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Who wants this server to rejoin its pool. Only an administrator can give up changes that the pool lacks.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Initiative {
-    Administrator,
+    Administrator(DataLoss),
     Daemon,
+}
+
+/// The last attempt to rejoin the pool.
+#[derive(Default)]
+pub struct Rejoining {
+    refusal: Option<Refusal>,
+    /// The pause that follows it.
+    delay: Duration,
 }
 
 /// Decides which pool this server belongs to. It alone changes the pool's secret while the daemon runs.
@@ -180,36 +191,30 @@ impl Membership {
 
     /// Rejoins the trusted pool after this server has lost its log. If glusterd's `peers` directory names other servers,
     /// keeps asking those to take this one back.
-    pub fn rejoin_if_lost(&self) {
-        let mut last: Option<Refusal> = None;
-        let mut delay = RETRY;
-        loop {
-            let pool = self.local.pool();
-            let hosts = self.stored_hosts();
-            if hosts.is_empty()
-                || self.consensus.is_member() && (pool.peers.len() > 1 || !pool.volumes.is_empty())
-            {
-                return;
-            }
-            let mut refusal: Option<Refusal> = None;
-            for host in &hosts {
-                match self.ask_to_rejoin(host, Initiative::Daemon) {
-                    Ok(true) => return,
-                    Ok(false) => {}
-                    Err(new) => refusal = refusal.or(Some(new)),
-                }
-            }
-            if let Some(why) = &refusal
-                && refusal != last
-            {
-                tracing::warn!("cannot rejoin its pool yet: {why}");
-            }
-            last = refusal;
-            threads::sleep(delay);
-            if !pool.volumes.is_empty() {
-                delay = (delay * 2).min(UNADOPTED_RETRY_MAX);
+    pub fn rejoin_if_lost(&self, last: &mut Rejoining) -> Wake {
+        let pool = self.local.pool();
+        let hosts = self.stored_hosts();
+        if hosts.is_empty()
+            || self.consensus.is_member() && (pool.peers.len() > 1 || !pool.volumes.is_empty())
+        {
+            return Wake::Never;
+        }
+        let mut refusal: Option<Refusal> = None;
+        for host in &hosts {
+            match self.ask_to_rejoin(host, Initiative::Daemon) {
+                Ok(true) => return Wake::Never,
+                Ok(false) => {}
+                Err(new) => refusal = refusal.or(Some(new)),
             }
         }
+        if let Some(why) = &refusal
+            && refusal != last.refusal
+        {
+            tracing::warn!("cannot rejoin its pool yet: {why}");
+        }
+        let longest = if pool.volumes.is_empty() { RETRY } else { UNADOPTED_RETRY_MAX };
+        *last = Rejoining { refusal, delay: (last.delay * 2).clamp(RETRY, longest) };
+        Wake::After(last.delay)
     }
 
     fn stored_hosts(&self) -> Vec<String> {
@@ -225,8 +230,8 @@ impl Membership {
 
     /// Asks the server `host` to take this one back. Returns false if that server is unreachable or its pool
     /// is not missing this one.
-    pub fn request_rejoin(&self, host: &str) -> Result<bool, Refusal> {
-        self.ask_to_rejoin(host, Initiative::Administrator)
+    pub fn request_rejoin(&self, host: &str, loss: DataLoss) -> Result<bool, Refusal> {
+        self.ask_to_rejoin(host, Initiative::Administrator(loss))
     }
 
     fn ask_to_rejoin(&self, host: &str, initiative: Initiative) -> Result<bool, Refusal> {
@@ -238,10 +243,11 @@ impl Membership {
             id: self.local.id,
             token: self.secret.current().token(),
             volumes: pool.volumes.iter().map(|volume| (volume.name.clone(), volume.id)).collect(),
-            kept_versions: Vec::new(),
+            outlines: Vec::new(),
+            is_automatic: initiative == Initiative::Daemon,
         };
-        if initiative == Initiative::Daemon {
-            request.kept_versions = pool.volumes.iter().map(|volume| (volume.id, volume.version)).collect();
+        if initiative != Initiative::Administrator(DataLoss::Accepted) {
+            request.outlines = pool.volumes.iter().map(Outline::of).collect();
         }
         for address in resolve::addresses(host) {
             match peers::send_rejoin_request(self.client.route(address), &request) {

@@ -63,7 +63,7 @@ impl PeerAdmin {
             if peer.id == self.local.id {
                 return Ok(local());
             }
-            return Ok(if self.membership.request_rejoin(host)? || self.readmit(peer, loss)? {
+            return Ok(if self.membership.request_rejoin(host, loss)? || self.readmit(peer, loss)? {
                 None
             } else {
                 known()
@@ -94,7 +94,7 @@ impl PeerAdmin {
         match reply {
             InvitationReply::Yourself => Ok(local()),
             InvitationReply::Refused(refusal) => Err(refusal),
-            InvitationReply::Taken if self.membership.request_rejoin(host)? => Ok(None),
+            InvitationReply::Taken if self.membership.request_rejoin(host, loss)? => Ok(None),
             InvitationReply::Taken => Refusal::new(format!(
                 "{host} is either already part of another cluster or having volumes configured"
             )),

@@ -16,6 +16,7 @@ use super::local_server::LocalServer;
 use super::peer_client::PeerClient;
 use super::peers::{PeerReply, PeerRequest};
 use super::processes::Processes;
+use super::workers::Wake;
 
 /// The interval at which glusterd asks each peer whether it is up and which of its bricks are down.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -117,24 +118,22 @@ impl PeerMonitor {
         (!is_down).then(|| peer.down_bricks.clone())
     }
 
-    /// Polls the peers and never returns. Each poll has its own thread, so a hung peer delays no other.
-    pub fn run(self: &Arc<Self>) {
-        loop {
-            let pool = self.local.pool();
-            let is_member = self.consensus.is_member();
-            let mut state = self.state.lock();
-            state.peers.retain(|id, _| pool.peer(*id).is_some());
-            for id in pool.peers.iter().map(|peer| peer.id).filter(|id| is_member && *id != self.local.id) {
-                state.peers.entry(id).or_default().sent_at.get_or_insert_with(|| {
-                    let monitor = Arc::clone(self);
-                    threads::spawn(move || monitor.poll(id));
-                    Instant::now()
-                });
-            }
-            drop(state);
-            observe::refresh();
-            threads::sleep(INTERVAL);
+    /// Polls each peer that has answered its last poll.
+    pub fn poll_all(self: &Arc<Self>) -> Wake {
+        let pool = self.local.pool();
+        let is_member = self.consensus.is_member();
+        let mut state = self.state.lock();
+        state.peers.retain(|id, _| pool.peer(*id).is_some());
+        for id in pool.peers.iter().map(|peer| peer.id).filter(|id| is_member && *id != self.local.id) {
+            state.peers.entry(id).or_default().sent_at.get_or_insert_with(|| {
+                let monitor = Arc::clone(self);
+                threads::spawn(move || monitor.poll(id));
+                Instant::now()
+            });
         }
+        drop(state);
+        observe::refresh();
+        Wake::After(INTERVAL)
     }
 
     fn poll(&self, server: Uuid) {

@@ -213,9 +213,12 @@ impl PeerRequests {
                 .brick_access
                 .clear_locks(&volume, &brick, &path, &locks)
                 .map_or_else(PeerReply::Refused, PeerReply::Cleared),
-            PeerRequest::CheckHandBack => {
-                done(self.multiplexer.check_for_hand_back().and_then(|()| self.geo.check_for_hand_back()))
-            }
+            PeerRequest::CheckHandBack => done(
+                self.bricks
+                    .check_for_hand_back()
+                    .and_then(|()| self.multiplexer.check_for_hand_back())
+                    .and_then(|()| self.geo.check_for_hand_back()),
+            ),
             PeerRequest::FenceBrick { volume, path } => done(self.provisional.fence(&volume, &path)),
             PeerRequest::ResumeBrick { volume, path } => done(self.provisional.resume(&volume, &path)),
             PeerRequest::ReinstateBrick { volume, path } => done(self.provisional.reinstate(&volume, &path)),

@@ -24,6 +24,7 @@ use super::admission::Past;
 use super::brick_access::BrickSignal;
 use super::consensus::LogCopy;
 use super::replicas::{Finding, Fragment, Inspection, NamePage, Position, RelativePath};
+use crate::outline::Outline;
 
 pub use auth::{Secret, SessionAuth, random};
 pub use channel::{Channel, Route, TcpChannel, is_superseded};
@@ -102,10 +103,12 @@ pub struct RejoinRequest {
     /// The names and ids of the volumes in the configuration files of the server that asks to rejoin the
     /// pool.
     pub volumes: Vec<(String, Uuid)>,
-    /// The ids and versions of those volumes, if the daemon asks by itself. It is then taken back only if it has been a
-    /// voter, and would lose no change.
+    /// The outlines of those volumes, unless the administrator has accepted their loss.
     #[serde(default)]
-    pub kept_versions: Vec<(Uuid, u32)>,
+    pub outlines: Vec<Outline>,
+    /// No administrator has asked for this. A server with volumes is then taken back only if it has been a voter.
+    #[serde(default)]
+    pub is_automatic: bool,
 }
 
 /// The reply to a [`RejoinRequest`].

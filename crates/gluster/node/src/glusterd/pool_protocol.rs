@@ -13,6 +13,7 @@ use super::consensus::Consensus;
 use super::local_server::LocalServer;
 use super::peers::{PeerReply, PeerRequest, is_closed};
 use super::servers::Servers;
+use super::workers::Wake;
 
 /// The interval at which the daemon looks whether the protocol is worth asking for.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,6 +26,14 @@ pub struct PoolProtocol {
     local: Arc<LocalServer>,
     consensus: Arc<Consensus>,
     servers: Arc<Servers>,
+}
+
+/// An attempt to raise the protocol.
+pub struct Attempt {
+    peers: Vec<Peer>,
+    ended: Instant,
+    /// The pause before the next attempt with the same peers.
+    delay: Duration,
 }
 
 /// Why a server's reply to [`PeerRequest::Protocol`] does not confirm `needed`, as advice that follows its name.
@@ -101,26 +110,24 @@ impl PoolProtocol {
     }
 
     /// Raises the protocol as early as possible, so that the later loss of a server blocks no command. The
-    /// server that is upgraded last succeeds at once. Never returns.
-    pub fn follow_upgrades(&self) {
-        let mut peers: Vec<Peer> = Vec::new();
-        let mut delay = CHECK_INTERVAL;
-        let mut due = Instant::now();
-        loop {
-            threads::sleep(CHECK_INTERVAL);
-            if !self.is_outdated() || !self.consensus.has_leader() {
-                continue;
-            }
-            let pool = self.local.pool();
-            if pool.peers != peers {
-                peers.clone_from(&pool.peers);
-                delay = CHECK_INTERVAL;
-            } else if Instant::now() < due {
-                continue;
-            }
-            self.try_to_raise();
-            delay = (delay * 2).min(RETRY_MAX);
-            due = Instant::now() + delay;
+    /// server that is upgraded last succeeds at once.
+    pub fn follow_upgrades(&self, last: &mut Option<Attempt>) -> Wake {
+        if !self.is_outdated() {
+            return Wake::OnChange;
         }
+        if !self.consensus.has_leader() {
+            return Wake::After(CHECK_INTERVAL);
+        }
+        let peers = self.local.pool().peers.clone();
+        let delay = match last {
+            Some(last) if last.peers == peers && last.ended.elapsed() < last.delay => {
+                return Wake::After(CHECK_INTERVAL);
+            }
+            Some(last) if last.peers == peers => last.delay,
+            _ => CHECK_INTERVAL,
+        };
+        self.try_to_raise();
+        *last = Some(Attempt { peers, ended: Instant::now(), delay: (delay * 2).min(RETRY_MAX) });
+        Wake::After(CHECK_INTERVAL)
     }
 }

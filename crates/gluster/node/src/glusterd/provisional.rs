@@ -22,6 +22,7 @@ use super::brick_supervisor::BrickSupervisor;
 use super::consensus::Consensus;
 use super::local_server::LocalServer;
 use super::overlap;
+use super::workers::Wake;
 use super::{expected_mounts, snapshots};
 use directories::PreparedDirectories;
 
@@ -135,21 +136,19 @@ impl Provisional {
         self.fences.lock().retain(|fence| fence.volume != volume || fence.path != path);
     }
 
-    /// Undoes the steps that have expired. Never returns.
-    pub fn supervise(&self) {
-        loop {
-            threads::sleep(CHECK_INTERVAL);
-            let now = Instant::now();
-            let pool = self.local.pool();
-            self.fences.lock().retain(|fence| {
-                pool.volume(&fence.volume).and_then(|volume| self.local.brick(volume, &fence.path)).is_ok()
-            });
-            let has_expired = self.directories.has_expired(now)
-                || self.fences.lock().iter().any(|fence| fence.expires < now);
-            if has_expired && !pool.is_handed_back && self.consensus.settle(&pool).is_ok() {
-                self.undo_expired(now);
-            }
+    /// Undoes the steps that have expired.
+    pub fn supervise(&self) -> Wake {
+        let now = Instant::now();
+        let pool = self.local.pool();
+        self.fences.lock().retain(|fence| {
+            pool.volume(&fence.volume).and_then(|volume| self.local.brick(volume, &fence.path)).is_ok()
+        });
+        let has_expired =
+            self.directories.has_expired(now) || self.fences.lock().iter().any(|fence| fence.expires < now);
+        if has_expired && !pool.is_handed_back && self.consensus.settle(&pool).is_ok() {
+            self.undo_expired(now);
         }
+        Wake::After(CHECK_INTERVAL)
     }
 
     fn undo_expired(&self, now: Instant) {

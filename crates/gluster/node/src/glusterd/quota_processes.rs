@@ -23,6 +23,7 @@ use super::detached::{await_start, find_process, spawn_detached, terminate};
 use super::local_server::LocalServer;
 use super::processes::Processes;
 use super::store_files::write_if_changed;
+use super::workers::Wake;
 
 /// The interval at which a dead daemon or crawl is restarted.
 const SUPERVISION_PERIOD: Duration = Duration::from_secs(2);
@@ -42,14 +43,15 @@ impl QuotaProcesses {
         Self { local, consensus, processes, stored: Mutex::default() }
     }
 
-    /// Restarts dead quota processes. Never returns.
-    pub fn supervise(&self) {
-        loop {
-            threads::sleep(SUPERVISION_PERIOD);
-            if let Some(pool) = self.stored.lock().as_deref() {
-                self.reconcile_locked(pool);
-            }
+    /// Restarts dead quota processes.
+    pub fn supervise(&self) -> Wake {
+        if let Some(pool) = self.stored.lock().as_deref() {
+            self.reconcile_locked(pool);
         }
+        Wake::polling(
+            self.local.pool().volumes.iter().any(|volume| volume.quota.is_some()),
+            SUPERVISION_PERIOD,
+        )
     }
 
     /// Makes the quota daemon and the crawls follow `pool`, which has been stored.

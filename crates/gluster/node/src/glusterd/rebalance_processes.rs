@@ -21,6 +21,7 @@ use super::host::Launch;
 use super::local_server::LocalServer;
 use super::processes::Processes;
 use super::store_files::{self, write_if_changed};
+use super::workers::Wake;
 
 /// The interval at which dead rebalance processes are restarted.
 const SUPERVISION_PERIOD: Duration = Duration::from_secs(2);
@@ -119,18 +120,15 @@ impl RebalanceProcesses {
         self.local.host.start(launch).map(drop)
     }
 
-    /// Restarts dead rebalance processes. Never returns.
-    pub fn supervise(&self) {
-        loop {
-            threads::sleep(SUPERVISION_PERIOD);
-            let pool = self.local.pool();
-            for volume in
-                pool.volumes.iter().filter(|volume| volume.task.as_ref().is_some_and(|task| !task.is_stopped))
-            {
-                if let Err(error) = self.reconcile(&volume.name) {
-                    tracing::error!("volume {}: cannot start the rebalance process: {error}", volume.name);
-                }
+    /// Restarts dead rebalance processes.
+    pub fn supervise(&self) -> Wake {
+        let pool = self.local.pool();
+        let has_task = |volume: &Volume| volume.task.as_ref().is_some_and(|task| !task.is_stopped);
+        for volume in pool.volumes.iter().filter(|volume| has_task(volume)) {
+            if let Err(error) = self.reconcile(&volume.name) {
+                tracing::error!("volume {}: cannot start the rebalance process: {error}", volume.name);
             }
         }
+        Wake::polling(pool.volumes.iter().any(has_task), SUPERVISION_PERIOD)
     }
 }

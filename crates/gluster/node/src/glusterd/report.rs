@@ -18,6 +18,7 @@ use uuid::Uuid;
 use super::consensus::Consensus;
 use super::geo::GeoParticipant;
 use super::local_server::LocalServer;
+use super::original_bricks::OriginalBricks;
 use super::peer_monitor::PeerMonitor;
 use super::rebalance_processes::RebalanceProcesses;
 use super::self_heal_daemon::SelfHealDaemon;
@@ -29,28 +30,17 @@ type DownBricks = HashMap<Uuid, Vec<String>>;
 
 /// Builds the report from this server's files and the peer monitor's last results.
 pub struct Reporter {
-    local: Arc<LocalServer>,
-    consensus: Arc<Consensus>,
-    peer_monitor: Arc<PeerMonitor>,
-    rebalance: Arc<RebalanceProcesses>,
-    self_heal: Arc<SelfHealDaemon>,
-    snapshots: Arc<SnapshotWatch>,
-    geo: Arc<GeoParticipant>,
+    pub(super) local: Arc<LocalServer>,
+    pub(super) consensus: Arc<Consensus>,
+    pub(super) peer_monitor: Arc<PeerMonitor>,
+    pub(super) rebalance: Arc<RebalanceProcesses>,
+    pub(super) self_heal: Arc<SelfHealDaemon>,
+    pub(super) snapshots: Arc<SnapshotWatch>,
+    pub(super) geo: Arc<GeoParticipant>,
+    pub(super) original_bricks: Arc<OriginalBricks>,
 }
 
 impl Reporter {
-    pub fn new(
-        local: Arc<LocalServer>,
-        consensus: Arc<Consensus>,
-        peer_monitor: Arc<PeerMonitor>,
-        rebalance: Arc<RebalanceProcesses>,
-        self_heal: Arc<SelfHealDaemon>,
-        snapshots: Arc<SnapshotWatch>,
-        geo: Arc<GeoParticipant>,
-    ) -> Self {
-        Self { local, consensus, peer_monitor, rebalance, self_heal, snapshots, geo }
-    }
-
     /// Describes each volume and the pool. Uses cached results, so it never waits for another server.
     pub fn report(&self) -> Vec<Subject> {
         let pool = self.local.pool();
@@ -137,6 +127,12 @@ impl Reporter {
             return subject;
         }
         check_bricks(&mut subject, volume, servers);
+        for brick in self.local.bricks(volume) {
+            if let pending @ 1.. = self.original_bricks.pending_heals(brick) {
+                let reason = format!("{} to be healed from {brick}", count(pending as u64, "file"));
+                subject.raise_for(&condition::VOLUME_HEAL_PENDING, &brick.to_string(), reason);
+            }
+        }
         check_data_path(&mut subject, volume);
         check_snapshots(&mut subject, volume, &self.local.pool());
         self.geo.describe(&mut subject, &self.local.pool(), &volume.name);

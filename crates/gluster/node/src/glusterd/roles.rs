@@ -15,6 +15,7 @@ pub fn required(request: &Request) -> Role {
         | Options
         | OpVersion
         | WorkingDirectory
+        | Workers
         | Status { .. }
         | BrickTable { .. }
         | Task { .. }

@@ -22,6 +22,7 @@ use super::detached::{find_process, terminate};
 use super::local_server::LocalServer;
 use super::processes::Processes;
 use super::self_heal_daemon::SelfHealDaemon;
+use super::workers::Wake;
 
 const SUPERVISION_PERIOD: Duration = Duration::from_secs(2);
 
@@ -33,7 +34,7 @@ const NAMED_MAX: u32 = 1000;
 
 /// What was last seen of one brick.
 #[derive(Default)]
-struct KnownDamage {
+pub struct KnownDamage {
     files: HashSet<Gfid>,
     /// When the self-heal daemon was called.
     healed_at: Option<Instant>,
@@ -92,21 +93,18 @@ impl Scrubbing {
         })
     }
 
-    /// Never returns.
-    pub fn supervise(&self) {
-        let mut known: HashMap<String, KnownDamage> = HashMap::new();
-        loop {
-            threads::sleep(SUPERVISION_PERIOD);
-            let pool = self.local.pool();
-            self.retire_original_daemons(&pool);
-            let mut earlier = std::mem::take(&mut known);
-            for volume in scrubbed(&pool) {
-                for (at, brick) in self.data_bricks(volume) {
-                    let damage = self.attend(volume, at, earlier.remove(&brick.path).unwrap_or_default());
-                    known.insert(brick.path.clone(), damage);
-                }
+    /// Logs new damage and has it repaired. `known` is the damage of the last round, by brick.
+    pub fn supervise(&self, known: &mut HashMap<String, KnownDamage>) -> Wake {
+        let pool = self.local.pool();
+        self.retire_original_daemons(&pool);
+        let mut earlier = std::mem::take(known);
+        for volume in scrubbed(&pool) {
+            for (at, brick) in self.data_bricks(volume) {
+                let damage = self.attend(volume, at, earlier.remove(&brick.path).unwrap_or_default());
+                known.insert(brick.path.clone(), damage);
             }
         }
+        Wake::polling(scrubbed(&pool).next().is_some(), SUPERVISION_PERIOD)
     }
 
     /// Logs the new damage of the brick `at`, and has it repaired.

@@ -21,6 +21,7 @@ use super::brick_ops;
 use super::host::Launch;
 use super::local_server::LocalServer;
 use super::processes::Processes;
+use super::workers::Wake;
 
 /// The argument that marks the shared daemon.
 const FLAG: &str = "--all-volumes";
@@ -49,12 +50,10 @@ impl SelfHealDaemon {
         Self { local, processes, assignment: Mutex::default() }
     }
 
-    /// Restarts a dead daemon. Never returns.
-    pub fn supervise(&self) {
-        loop {
-            threads::sleep(SUPERVISION_PERIOD);
-            self.apply_assignment(&mut self.assignment.lock());
-        }
+    /// Restarts a dead daemon.
+    pub fn supervise(&self) -> Wake {
+        self.apply_assignment(&mut self.assignment.lock());
+        Wake::polling(!self.local.pool().volumes.is_empty(), SUPERVISION_PERIOD)
     }
 
     /// Makes the self-heal daemons follow `pool`.

@@ -20,6 +20,7 @@ use super::membership::Membership;
 use super::peer_client::PeerClient;
 use super::peers::{PeerReply, PeerRequest};
 use super::succession::Successor;
+use super::workers::Wake;
 
 /// How long silent peers delay the start of this server's bricks.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -92,6 +93,14 @@ pub struct StandingCheck {
     pub(super) bricks: Arc<BrickSupervisor>,
 }
 
+/// What [`StandingCheck::watch`] remembers between its rounds.
+#[derive(Default)]
+pub struct Checks {
+    asked_at: Option<Instant>,
+    /// No stray brick has run since this server last found its pool's leader.
+    has_swept: bool,
+}
+
 impl StandingCheck {
     /// Returns the answers once they make a majority with this server. One that tells of a new pool is recorded even
     /// if it comes later.
@@ -142,28 +151,23 @@ impl StandingCheck {
     }
 
     /// Leaves the pool if this server has been detached without being told, and stops the bricks that a new pool has
-    /// removed, that were bypassed, or that run without being configured to. Never returns.
-    pub fn watch(&self) {
-        let mut asked_at: Option<Instant> = None;
-        let mut has_swept = false;
-        loop {
-            let pool = self.local.pool();
-            self.local.succession.forget_unless_replaced(&pool);
-            let is_led = self.consensus.has_leader() && self.local.successor().is_none();
-            if !is_led || asked_at.is_none_or(|at| at.elapsed() >= LED_CHECK_INTERVAL) {
-                asked_at = Some(Instant::now());
-                let is_detached = self.ask(&pool).iter().any(|standing| standing.is_detached);
-                if is_detached && !is_led && !self.has_own_changes() {
-                    self.membership.leave_unless_changed(&pool);
-                }
+    /// removed, that were bypassed, or that run without being configured to.
+    pub fn watch(&self, checks: &mut Checks) -> Wake {
+        let pool = self.local.pool();
+        self.local.succession.forget_unless_replaced(&pool);
+        let is_led = self.consensus.has_leader() && self.local.successor().is_none();
+        if !is_led || checks.asked_at.is_none_or(|at| at.elapsed() >= LED_CHECK_INTERVAL) {
+            checks.asked_at = Some(Instant::now());
+            let is_detached = self.ask(&pool).iter().any(|standing| standing.is_detached);
+            if is_detached && !is_led && !self.has_own_changes() {
+                self.membership.leave_unless_changed(&pool);
             }
-            // A server that is alone may have lost its pool, and its bricks serve until it has rejoined.
-            let is_in_pool =
-                is_led && self.consensus.is_member() && pool.peers.len() > 1 && !pool.is_handed_back;
-            has_swept = is_in_pool && (has_swept || self.bricks.stop_strays(&self.consensus));
-            self.bricks.stop_removed_by_successor();
-            self.bricks.stop_bypassed();
-            threads::sleep(CHECK_INTERVAL);
         }
+        // A server that is alone may have lost its pool, and its bricks serve until it has rejoined.
+        let is_in_pool = is_led && self.consensus.is_member() && pool.peers.len() > 1 && !pool.is_handed_back;
+        checks.has_swept = is_in_pool && (checks.has_swept || self.bricks.stop_strays(&self.consensus));
+        self.bricks.stop_removed_by_successor();
+        self.bricks.stop_bypassed();
+        Wake::After(CHECK_INTERVAL)
     }
 }

@@ -1,5 +1,6 @@
 //! Reads the store that GlusterFS's `glusterd` left on this server: its UUID, its peers and its volumes.
 
+use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -17,7 +18,7 @@ use uuid::Uuid;
 use super::local_server::LocalServer;
 use super::settings::Settings;
 use super::store_files::{read, write_atomically};
-use super::{geo, random, snapshots};
+use super::{geo, raft_log_path, random, snapshots};
 use crate::outline;
 
 /// Reads this server's UUID (`MYUUID`) from `glusterd.info`, or creates one.
@@ -91,6 +92,21 @@ fn files(directory: &Path) -> Vec<PathBuf> {
         fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
     paths.sort();
     paths
+}
+
+/// The name of a stored volume that is later than `logged`, the highest version of each volume in the pool's log. Only
+/// GlusterFS's `glusterd` can have written that, if it ran without a hand-back.
+pub fn changed_volume(settings: &Settings, logged: &HashMap<Uuid, u32>) -> Option<String> {
+    let modified = |path: &Path| fs::metadata(path).and_then(|found| found.modified()).ok();
+    let log_modified = modified(&raft_log_path(settings));
+    let mut directories = files(&settings.directory.join("vols"));
+    // A crash can leave the store behind a log that has deleted a volume, or that was replaced.
+    directories.retain(|directory| modified(&directory.join("info")) > log_modified);
+    // A damaged definition is written again from the log.
+    let mut stored = directories.iter().filter_map(|directory| read_volume(directory).ok());
+    stored
+        .find(|volume| logged.get(&volume.id).is_none_or(|version| volume.version > *version))
+        .map(|volume| volume.name)
 }
 
 /// Reads the volume that is stored in `directory`.

@@ -182,3 +182,21 @@ pub fn multiplexed() -> anyhow::Result<()> {
     ensure!(pids()? == before, "GlusterFS has started other processes");
     NAMES.into_iter().try_for_each(write)
 }
+
+/// Tests that `lockstep status` reports the pending heals of a brick that GlusterFS still runs.
+pub fn pending_heals() -> anyhow::Result<()> {
+    let pool = Pool::start(&[Implementation::GlusterFs])?;
+    pool.run(
+        0,
+        "gluster --mode=script volume create v replica 2 gluster-00-servers:/srv/{a,b} force &&
+        gluster volume start v && gluster volume heal v disable",
+    )?;
+    pool.wait_for(0, "mkdir -p /mnt/v && mount -t glusterfs localhost:/v /mnt/v")?;
+    pool.run(0, "kill -9 $(cat /var/run/gluster/vols/v/*-srv-b.pid) && date > /mnt/v/f && umount /mnt/v")?;
+    pool.stop_glusterd(0)?;
+    pool.start_glusterd(0, Implementation::Lockstep)?;
+    pool.run(0, "gluster adopt")?;
+    pool.wait_for(0, "lockstep status | grep 'files to be healed from gluster-00-servers:/srv/a'")?;
+    pool.run(0, "gluster volume heal v enable")?;
+    pool.wait_for(0, "gluster volume heal v && ! lockstep status | grep 'to be healed'").map(drop)
+}

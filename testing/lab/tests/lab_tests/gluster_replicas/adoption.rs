@@ -149,3 +149,58 @@ fn a_restored_server_stops_the_bricks_that_the_pool_has_given_up() {
     lab.wait_until(TIMEOUT, "c", "! pgrep -f '[g]lusterfsd.*vols/(v|other)/'");
     assert_eq!(lab.inside("c", "pgrep -f '[v]ols/kept/kept.c'"), kept);
 }
+
+#[test]
+fn a_store_that_has_changed_without_a_hand_back_is_not_overwritten() {
+    if !can_run("a_store_that_has_changed_without_a_hand_back_is_not_overwritten") {
+        return;
+    }
+    let lab = servers("fallback", &["a"]);
+    gluster(&lab, "a", "volume create v a:/bricks/v");
+    let restart_with_log = |name: &str| {
+        lab.inside(
+            "a",
+            &format!("{STOP_GLUSTERD}; cp -aT /root/{name} /var/lib/glusterd/lockstep; {START_GLUSTERD}"),
+        );
+    };
+    // To the earlier log, each of these changes looks like one that GlusterFS has made.
+    for (name, change) in [("added", "add-brick v a:/bricks/added"), ("new", "create new a:/bricks/new")] {
+        lab.inside("a", &format!("cp -a /var/lib/glusterd/lockstep /root/{name}"));
+        gluster(&lab, "a", &format!("volume {change}"));
+        restart_with_log(name);
+        is_refused(&lab, "a", "volume start v", "gluster adopt");
+        gluster(&lab, "a", "adopt");
+        assert!(gluster(&lab, "a", "volume info").contains(&format!("a:/bricks/{name}")));
+    }
+}
+
+#[test]
+fn a_server_gives_up_a_brick_of_its_own_definition_only_on_request() {
+    if !can_run("a_server_gives_up_a_brick_of_its_own_definition_only_on_request") {
+        return;
+    }
+    let lab = pool("diverged");
+    lab.inside("c", &format!("{STOP_GLUSTERD}; rm -r /var/lib/glusterd/lockstep"));
+    gluster(&lab, "a", "--accept-data-loss volume remove-brick v replica 2 c:/bricks/v force");
+    lab.inside("c", START_GLUSTERD);
+    is_refused(&lab, "c", "volume sync a", "the pool's volume v lacks the brick c:/bricks/v");
+    gluster(&lab, "c", "--accept-data-loss volume sync a");
+    lab.wait_until(TIMEOUT, "c", "! pgrep -f '[g]lusterfsd'");
+}
+
+#[test]
+fn a_pool_is_not_handed_back_with_a_brick_that_lockstep_would_not_start() {
+    if !can_run("a_pool_is_not_handed_back_with_a_brick_that_lockstep_would_not_start") {
+        return;
+    }
+    let lab = pool("unchecked");
+    gluster(&lab, "a", "volume reset-brick v b:/bricks/v start");
+    is_refused(&lab, "a", "hand-back", "b:/bricks/v waits for 'reset-brick … commit'");
+    gluster(&lab, "a", "volume reset-brick v b:/bricks/v b:/bricks/v commit force");
+    lab.inside("a", "mount -t glusterfs a:/v /v && echo kept > /v/f && umount /v");
+    gluster(&lab, "a", "volume stop v");
+    lab.inside("b", "mv /bricks/v /bricks/old && cp -r /bricks/old /bricks/v");
+    is_refused(&lab, "a", "hand-back", "GlusterFS would serve a wrong directory");
+    lab.inside("b", "rm -r /bricks/v && mv /bricks/old /bricks/v");
+    gluster(&lab, "a", "hand-back");
+}

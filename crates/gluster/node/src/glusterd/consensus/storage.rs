@@ -5,6 +5,7 @@
 
 mod invariants;
 
+use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use uuid::Uuid;
 
-use super::raft_id;
+use super::{Proposal, raft_id};
 pub(super) use invariants::StepCheck;
 
 const MAGIC: &[u8; 8] = b"LKSTpool";
@@ -300,6 +301,22 @@ impl RaftStorage {
     /// Whether the pool was handed back to GlusterFS's `glusterd`, which may have changed the store since.
     pub fn is_handed_back(&self) -> bool {
         self.pool.is_handed_back
+    }
+
+    /// The highest version that each volume has anywhere in this log, by its id. Lockstep stores no higher one.
+    pub fn highest_versions(&self) -> HashMap<Uuid, u32> {
+        let mut pool = Pool::clone(&self.pool);
+        let mut versions: HashMap<Uuid, u32> = HashMap::new();
+        let mut proposals = self.entries.iter().filter_map(Proposal::decode);
+        loop {
+            for volume in &pool.volumes {
+                let highest = versions.entry(volume.id).or_default();
+                *highest = volume.version.max(*highest);
+            }
+            let Some(proposal) = proposals.next() else { return versions };
+            // A refused change has no effect.
+            let _ = pool.apply(&proposal.change);
+        }
     }
 
     fn snapshot_position(&self) -> Position {

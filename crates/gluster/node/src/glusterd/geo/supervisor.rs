@@ -20,6 +20,7 @@ use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::peer_monitor::PeerMonitor;
 use crate::glusterd::servers::Servers;
 use crate::glusterd::volfiles::Volfiles;
+use crate::glusterd::workers::Wake;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -47,52 +48,56 @@ struct Running {
     has_overlapped: bool,
 }
 
+/// What the supervisor knows of the sessions, by their ids.
+#[derive(Default)]
+pub struct Supervision {
+    running: HashMap<Uuid, Running>,
+    /// When a session's owner last answered.
+    heard: HashMap<Uuid, Instant>,
+    had_majority: Option<Instant>,
+}
+
 impl GeoSupervisor {
     pub(super) fn is_reachable(&self, server: Uuid) -> bool {
         server == self.local.id || self.peer_monitor.down_bricks(server).is_some()
     }
 
-    /// Never returns.
-    pub fn supervise(self: Arc<Self>) {
-        let mut running = HashMap::<Uuid, Running>::new();
-        let mut heard = HashMap::<Uuid, Instant>::new();
-        let mut had_majority = Instant::now();
-        loop {
-            threads::sleep(INTERVAL);
-            let pool = self.local.pool();
-            if self.consensus.has_leader() {
-                had_majority = Instant::now();
-            }
-            let is_in_charge = self.consensus.is_member() && !pool.is_handed_back;
-            let may_run = is_in_charge && had_majority.elapsed() < ISOLATION_MAX;
-            let started: Vec<&Session> =
-                pool.sessions.iter().filter(|it| it.state == SessionState::Started).collect();
-            pool.sessions.iter().filter(|_| is_in_charge).for_each(|session| self.stop_original(session));
-            for (id, worker) in &mut running {
-                let owner =
-                    started.iter().find(|session| session.id == *id).and_then(|session| session.owner);
-                worker.is_cancelled.fetch_or(!may_run || owner != Some(self.local.id), Ordering::Relaxed);
-                // A server that is cut off does not learn of the new owner.
-                let is_replaced =
-                    owner.is_some_and(|owner| owner != self.local.id || had_majority.elapsed() > SILENCE_MAX);
-                worker.has_overlapped |= is_replaced && !worker.thread.is_finished();
-            }
-            // Two workers may have overwritten each other's newer data.
-            let recheck = |id: Uuid| {
-                self.consensus.propose(Change::Geo(GeoChange::Recheck { id, new: Uuid::new_v4() })).is_ok()
-            };
-            running
-                .retain(|id, worker| !worker.thread.is_finished() || worker.has_overlapped && !recheck(*id));
-            heard.retain(|id, _| started.iter().any(|session| session.id == *id));
-            for session in started.into_iter().filter(|_| may_run && self.consensus.has_leader()) {
-                self.claim_if_orphaned(&pool, session, heard.entry(session.id).or_insert_with(Instant::now));
-                // The session may have had another id a moment ago.
-                let is_running = running.values().any(|worker| worker.name == session.name());
-                if session.owner == Some(self.local.id) && !is_running {
-                    running.extend(self.start(session).map(|worker| (session.id, worker)));
-                }
+    /// Starts and cancels the workers of the sessions that this server owns.
+    pub fn supervise(self: &Arc<Self>, supervision: &mut Supervision) -> Wake {
+        let Supervision { running, heard, had_majority } = supervision;
+        let had_majority = had_majority.get_or_insert_with(Instant::now);
+        let pool = self.local.pool();
+        if self.consensus.has_leader() {
+            *had_majority = Instant::now();
+        }
+        let is_in_charge = self.consensus.is_member() && !pool.is_handed_back;
+        let may_run = is_in_charge && had_majority.elapsed() < ISOLATION_MAX;
+        let started: Vec<&Session> =
+            pool.sessions.iter().filter(|it| it.state == SessionState::Started).collect();
+        pool.sessions.iter().filter(|_| is_in_charge).for_each(|session| self.stop_original(session));
+        for (id, worker) in &mut *running {
+            let owner = started.iter().find(|session| session.id == *id).and_then(|session| session.owner);
+            worker.is_cancelled.fetch_or(!may_run || owner != Some(self.local.id), Ordering::Relaxed);
+            // A server that is cut off does not learn of the new owner.
+            let is_replaced =
+                owner.is_some_and(|owner| owner != self.local.id || had_majority.elapsed() > SILENCE_MAX);
+            worker.has_overlapped |= is_replaced && !worker.thread.is_finished();
+        }
+        // Two workers may have overwritten each other's newer data.
+        let recheck = |id: Uuid| {
+            self.consensus.propose(Change::Geo(GeoChange::Recheck { id, new: Uuid::new_v4() })).is_ok()
+        };
+        running.retain(|id, worker| !worker.thread.is_finished() || worker.has_overlapped && !recheck(*id));
+        heard.retain(|id, _| started.iter().any(|session| session.id == *id));
+        for session in started.into_iter().filter(|_| may_run && self.consensus.has_leader()) {
+            self.claim_if_orphaned(&pool, session, heard.entry(session.id).or_insert_with(Instant::now));
+            // The session may have had another id a moment ago.
+            let is_running = running.values().any(|worker| worker.name == session.name());
+            if session.owner == Some(self.local.id) && !is_running {
+                running.extend(self.start(session).map(|worker| (session.id, worker)));
             }
         }
+        Wake::polling(!pool.sessions.is_empty() || !running.is_empty(), INTERVAL)
     }
 
     fn claim_if_orphaned(&self, pool: &Pool, session: &Session, heard: &mut Instant) {

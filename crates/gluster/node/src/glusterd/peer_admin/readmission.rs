@@ -16,6 +16,22 @@ use crate::glusterd::peers::{
 use crate::glusterd::replicas::DataLoss;
 use crate::glusterd::resolve;
 
+/// What the asking server would give up by taking the pool's definition of `volume`. Under GlusterFS both may have
+/// changed, so a lower version does not prove that the pool has removed a brick.
+fn loss_of_definition(request: &RejoinRequest, volume: &Volume) -> Option<String> {
+    let name = &volume.name;
+    let surplus: Vec<String> =
+        request.outlines.iter().flat_map(|outline| outline.surplus_over(volume)).collect();
+    if !surplus.is_empty() {
+        return Some(format!(
+            "the pool's volume {name} lacks {}, which this server's has",
+            surplus.join(" and ")
+        ));
+    }
+    let is_later = request.outlines.iter().any(|outline| outline.is_later_than(volume));
+    is_later.then(|| format!("this server has a later version of the volume {name} than the pool"))
+}
+
 impl PeerAdmin {
     /// Handles a request from a server that has lost its state and wants to rejoin the trusted pool. The
     /// request is not authenticated, so only the caller's address and port can be trusted.
@@ -27,12 +43,10 @@ impl PeerAdmin {
             return RejoinReply::NotMissed;
         };
         // A server that has never been adopted waits for `gluster adopt` and its checks.
-        if !request.kept_versions.is_empty() && !self.roster(None).voters.contains(&peer.id) {
+        if request.is_automatic && !request.volumes.is_empty() && !self.roster(None).voters.contains(&peer.id)
+        {
             return RejoinReply::NotMissed;
         }
-        let is_ahead = |volume: &&Volume| {
-            request.kept_versions.iter().any(|(id, version)| *id == volume.id && *version > volume.version)
-        };
         let name = peer.name();
         let is_named = peer.names.iter().any(|name| resolve::addresses(name).contains(&address));
         let is_known = |id| pool.volumes.iter().any(|volume| volume.id == id);
@@ -48,11 +62,11 @@ impl PeerAdmin {
                 "this server has the volume {volume}, which the pool does not have. Stop glusterd, move vols/{volume} out of its \
                  working directory, and try again"
             ))
-        } else if let Some(volume) = pool.volumes.iter().find(is_ahead) {
+        } else if let Some(loss) = pool.volumes.iter().find_map(|volume| loss_of_definition(&request, volume))
+        {
             Refusal::new(format!(
-                "this server has a later version of the volume {} than the pool. Compare 'gluster volume info' on both. To \
-                 give this server's up, run 'gluster volume sync' here",
-                volume.name
+                "{loss}. Compare 'gluster volume info' on both. If the pool's is right, run 'gluster --accept-data-loss volume \
+                 sync' here"
             ))
         } else {
             self.invite_back(peer, address, Some(request.token))
@@ -157,11 +171,11 @@ impl PeerAdmin {
 
     /// Handles `volume sync`. Raft keeps members of the pool up to date, so on a member this only rewrites
     /// the store files.
-    pub fn sync(&self, host: &str, volume: Option<&str>) -> Result<(), Refusal> {
+    pub fn sync(&self, host: &str, volume: Option<&str>, loss: DataLoss) -> Result<(), Refusal> {
         if resolve::peer_id(&self.local.pool(), self.local.id, host) == Ok(self.local.id) {
             return Refusal::new("sync from localhost not allowed");
         }
-        self.membership.request_rejoin(host)?;
+        self.membership.request_rejoin(host, loss)?;
         let pool = self.local.pool();
         let peer = resolve::peer_id(&pool, self.local.id, host).ok().and_then(|id| pool.peer(id));
         let peer = peer.ok_or_else(|| Refusal(format!("{host}, is not a friend")))?;

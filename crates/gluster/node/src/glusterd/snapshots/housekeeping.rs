@@ -17,6 +17,7 @@ use crate::glusterd::peer_monitor::PeerMonitor;
 use crate::glusterd::peers::{PeerReply, PeerRequest};
 use crate::glusterd::proposer::Proposer;
 use crate::glusterd::servers::Servers;
+use crate::glusterd::workers::Wake;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -36,42 +37,45 @@ pub struct Housekeeping {
     pub(in crate::glusterd) admin: Arc<SnapshotAdmin>,
 }
 
+/// What is known of the unused bricks, by the id of their snapshot.
+#[derive(Default)]
+pub struct Removals {
+    /// When the coordinator of a copy last answered.
+    heard: HashMap<Uuid, Instant>,
+    /// When a removal last failed.
+    failed: HashMap<Uuid, Instant>,
+    attempts: HashMap<Uuid, u32>,
+}
+
 impl Housekeeping {
     fn commit(&self, change: SnapshotChange) -> Result<(), Refusal> {
         self.proposer.commit(Change::Snapshot(change))
     }
 
-    /// Never returns.
-    pub fn remove_unused_bricks(&self) {
-        // When a coordinator last answered, or a removal last failed.
-        let mut heard = HashMap::<Uuid, Instant>::new();
-        let mut failed = HashMap::<Uuid, Instant>::new();
-        let mut attempts = HashMap::<Uuid, u32>::new();
-        loop {
-            threads::sleep(INTERVAL);
-            let pool = self.local.pool();
-            let is_recorded = |id: &Uuid| pool.unused_bricks.iter().any(|unused| unused.id == *id);
-            heard.retain(|id, _| is_recorded(id));
-            attempts.retain(|id, _| is_recorded(id));
-            failed.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
-            let is_own =
-                |unused: &&UnusedBricks| unused.bricks.iter().any(|brick| brick.server == self.local.id);
-            for unused in pool.unused_bricks.iter().filter(is_own) {
-                let id = unused.id;
-                if let Some(making) = &unused.making {
-                    if self.is_abandoned(making.coordinator, id, heard.entry(id).or_insert_with(Instant::now))
-                    {
-                        // Without a majority, the next round tries again.
-                        let _ = self.commit(SnapshotChange::Abandon { id });
-                    }
-                } else if !failed.contains_key(&id)
-                    && let Err(error) = self.remove(unused, attempts.entry(id).or_default())
-                {
-                    tracing::warn!("cannot remove the bricks of a deleted snapshot: {error:#}");
-                    failed.insert(id, Instant::now());
+    /// Removes this server's bricks of deleted snapshots, and abandons the copies whose coordinator has given up.
+    pub fn remove_unused_bricks(&self, removals: &mut Removals) -> Wake {
+        let Removals { heard, failed, attempts } = removals;
+        let pool = self.local.pool();
+        let is_recorded = |id: &Uuid| pool.unused_bricks.iter().any(|unused| unused.id == *id);
+        heard.retain(|id, _| is_recorded(id));
+        attempts.retain(|id, _| is_recorded(id));
+        failed.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
+        let is_own = |unused: &&UnusedBricks| unused.bricks.iter().any(|brick| brick.server == self.local.id);
+        for unused in pool.unused_bricks.iter().filter(is_own) {
+            let id = unused.id;
+            if let Some(making) = &unused.making {
+                if self.is_abandoned(making.coordinator, id, heard.entry(id).or_insert_with(Instant::now)) {
+                    // Without a majority, the next round tries again.
+                    let _ = self.commit(SnapshotChange::Abandon { id });
                 }
+            } else if !failed.contains_key(&id)
+                && let Err(error) = self.remove(unused, attempts.entry(id).or_default())
+            {
+                tracing::warn!("cannot remove the bricks of a deleted snapshot: {error:#}");
+                failed.insert(id, Instant::now());
             }
         }
+        Wake::polling(!pool.unused_bricks.is_empty(), INTERVAL)
     }
 
     fn is_abandoned(&self, coordinator: Uuid, id: Uuid, heard: &mut Instant) -> bool {
@@ -97,27 +101,23 @@ impl Housekeeping {
         Ok(self.commit(SnapshotChange::Removed { id: unused.id, server: self.local.id })?)
     }
 
-    /// Never returns.
-    pub fn follow_schedules(&self) {
-        let mut failed = HashMap::<String, Instant>::new();
-        loop {
-            threads::sleep(INTERVAL);
-            let pool = self.local.pool();
-            failed.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
-            for schedule in
-                pool.schedules.iter().filter(|_| !pool.is_handed_back && self.is_first_server(&pool))
+    /// Makes and deletes scheduled snapshots. `failed` has when each volume's schedule last failed.
+    pub fn follow_schedules(&self, failed: &mut HashMap<String, Instant>) -> Wake {
+        let pool = self.local.pool();
+        failed.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
+        for schedule in pool.schedules.iter().filter(|_| !pool.is_handed_back && self.is_first_server(&pool))
+        {
+            if !failed.contains_key(&schedule.volume)
+                && let Err(refusal) = self.follow(schedule)
             {
-                if !failed.contains_key(&schedule.volume)
-                    && let Err(refusal) = self.follow(schedule)
-                {
-                    tracing::warn!(
-                        "cannot follow the snapshot schedule of volume {}: {refusal}",
-                        schedule.volume
-                    );
-                    failed.insert(schedule.volume.clone(), Instant::now());
-                }
+                tracing::warn!(
+                    "cannot follow the snapshot schedule of volume {}: {refusal}",
+                    schedule.volume
+                );
+                failed.insert(schedule.volume.clone(), Instant::now());
             }
         }
+        Wake::polling(!pool.schedules.is_empty(), INTERVAL)
     }
 
     /// If two servers think so for a moment, only one of them can begin the copy.

@@ -12,6 +12,7 @@ use uuid::Uuid;
 use super::examination;
 use super::lvm::Listing;
 use crate::glusterd::local_server::LocalServer;
+use crate::glusterd::workers::Wake;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -35,24 +36,25 @@ impl SnapshotWatch {
         Self { local, faults: Mutex::default() }
     }
 
-    /// Never returns.
-    pub fn run(&self) {
-        loop {
-            let pool = self.local.pool();
-            let listing = Listing::default();
-            let mut found = Vec::new();
-            for snapshot in &pool.snapshots {
-                for brick in self.local.bricks(&snapshot.volume) {
-                    let fault = examination::glance(snapshot, brick, &listing);
-                    found.extend(fault.map(|why| Fault { snapshot: snapshot.id, brick: brick.clone(), why }));
-                }
+    /// Looks at each brick once.
+    pub fn examine(&self) -> Wake {
+        let pool = self.local.pool();
+        let listing = Listing::default();
+        let mut found = Vec::new();
+        for snapshot in &pool.snapshots {
+            for brick in self.local.bricks(&snapshot.volume) {
+                let fault = examination::glance(snapshot, brick, &listing);
+                found.extend(fault.map(|why| Fault { snapshot: snapshot.id, brick: brick.clone(), why }));
             }
-            if *self.faults.lock() != found {
-                *self.faults.lock() = found;
-                observe::refresh();
-            }
-            threads::sleep(if listing.was_read() { INTERVAL_WITH_LVM } else { INTERVAL });
         }
+        if *self.faults.lock() != found {
+            *self.faults.lock() = found;
+            observe::refresh();
+        }
+        Wake::polling(
+            !pool.snapshots.is_empty(),
+            if listing.was_read() { INTERVAL_WITH_LVM } else { INTERVAL },
+        )
     }
 
     /// The snapshot's bricks that this server knows to be lost or damaged, each with the reason.
