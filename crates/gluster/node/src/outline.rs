@@ -64,17 +64,17 @@ impl Outline {
         surplus
     }
 
-    /// Ignores another volume's outline, which a clone or a re-created volume inherits.
-    fn stored_on(&self, brick: &Brick) -> Option<Self> {
+    fn read(brick: &Brick) -> Option<Self> {
         let reader = io::BufReader::new(File::open(file_in(brick)).ok()?.take(FILE_BYTES_MAX));
-        serde_json::from_reader(reader).ok().filter(|stored: &Self| stored.volume_id == self.volume_id)
+        serde_json::from_reader(reader).ok()
     }
 
     /// Writes this outline into the brick's directory, unless that has the same or a later one.
     pub fn record(&self, brick: &Brick) -> io::Result<()> {
-        if self
-            .stored_on(brick)
-            .is_some_and(|stored| stored.version > self.version || stored.agrees_with(self))
+        // A clone or a re-created volume inherits another volume's outline.
+        if let Some(stored) = Self::read(brick)
+            && stored.volume_id == self.volume_id
+            && (stored.version > self.version || stored.agrees_with(self))
         {
             return Ok(());
         }
@@ -83,13 +83,21 @@ impl Outline {
 }
 
 /// Refuses a stored definition of a volume that the directory of one of its local bricks knows to be outdated.
-pub fn check_definition(volume: &Volume, brick: &Brick) -> Result<(), Refusal> {
+/// `owner` is the volume id with which that directory is marked.
+pub fn check_definition(volume: &Volume, brick: &Brick, owner: Option<Uuid>) -> Result<(), Refusal> {
     let defined = Outline::of(volume);
-    let Some(stored) = defined.stored_on(brick) else { return Ok(()) };
-    if stored.version <= defined.version || stored.agrees_with(&defined) {
+    let Some(stored) = Outline::read(brick) else { return Ok(()) };
+    let is_same_volume = stored.volume_id == defined.volume_id;
+    let is_outdated = if is_same_volume {
+        stored.version > defined.version && !stored.agrees_with(&defined)
+    } else {
+        // The volume has been deleted, and another one made of its directory.
+        owner == Some(stored.volume_id) && stored.bricks.contains(&brick.to_string())
+    };
+    if !is_outdated {
         return Ok(());
     }
-    let later = if stored.bricks == defined.bricks {
+    let later = if is_same_volume && stored.bricks == defined.bricks {
         format!("{SHARD} {}", if stored.is_sharded { "on" } else { "off" })
     } else {
         format!("the bricks {}", stored.bricks.join(" "))

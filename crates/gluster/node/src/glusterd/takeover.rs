@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use gluster_api::quota::QuotaRecord;
 use gluster_api::snapshot::Snapshot;
-use gluster_api::{PEER_IN_CLUSTER, Volume};
+use gluster_api::{Brick, PEER_IN_CLUSTER, Refusal, Volume};
 use gluster_conf::options::OP_VERSION_11;
 use gluster_engine::pool::{Peer, Pool};
 use gluster_engine::store;
@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::local_server::LocalServer;
 use super::settings::Settings;
 use super::store_files::{read, write_atomically};
-use super::{geo, raft_log_path, random, snapshots};
+use super::{brick_path, geo, raft_log_path, random, snapshots};
 use crate::outline;
 
 /// Reads this server's UUID (`MYUUID`) from `glusterd.info`, or creates one.
@@ -149,10 +149,14 @@ pub fn peer_problems(settings: &Settings) -> Vec<String> {
     peer_files(settings).into_iter().filter_map(problem).collect()
 }
 
+/// Refuses a stored volume that the directory of its local `brick` knows to be outdated.
+pub fn check_definition(volume: &Volume, brick: &Brick) -> Result<(), Refusal> {
+    outline::check_definition(volume, brick, brick_path::volume_id_of(&brick.path).ok())
+}
+
 /// One line for each volume whose definition one of this server's bricks knows to be outdated.
 pub fn outdated_definitions(local: &LocalServer, pool: &Pool) -> Vec<String> {
-    let refusal =
-        |volume| local.bricks(volume).find_map(|brick| outline::check_definition(volume, brick).err());
+    let refusal = |volume| local.bricks(volume).find_map(|brick| check_definition(volume, brick).err());
     pool.volumes.iter().filter_map(refusal).map(|refusal| refusal.0).collect()
 }
 

@@ -129,6 +129,12 @@ fn a_backup_from_before_sharding_or_a_replacement_is_not_served() {
     restore_all(&lab, "replaced");
     gluster(&lab, "a", "adopt");
     await_healed(&lab, "a", 3);
+
+    for words in ["stop v", "delete v", "create v replica 2 a:/bricks/w b:/bricks/x force", "start v"] {
+        gluster(&lab, "a", &format!("volume {words}"));
+    }
+    restore_all(&lab, "replaced");
+    is_refused(&lab, "c", "adopt", "has seen a later one, with the bricks a:/bricks/w b:/bricks/x");
 }
 
 #[test]

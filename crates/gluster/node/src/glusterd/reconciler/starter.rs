@@ -21,8 +21,7 @@ use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::new_bricks::HealMarker;
 use crate::glusterd::processes::Processes;
 use crate::glusterd::standing::Standing;
-use crate::glusterd::{brick_path, expected_mounts, replicas, snapshots};
-use crate::outline;
+use crate::glusterd::{brick_path, expected_mounts, replicas, snapshots, takeover};
 
 /// The interval between attempts to start a delayed brick.
 const RETRY: Duration = Duration::from_secs(3);
@@ -141,7 +140,7 @@ impl BrickStarter {
         });
         if !is_replicated {
             bricks.retain(|brick| {
-                let checked = outline::check_definition(volume, brick);
+                let checked = takeover::check_definition(volume, brick);
                 checked
                     .inspect_err(|refusal| tracing::error!("brick {brick} cannot be started: {refusal}"))
                     .is_ok()
