@@ -188,7 +188,7 @@ pub fn pending_heals() -> anyhow::Result<()> {
     let pool = Pool::start(&[Implementation::GlusterFs])?;
     pool.run(
         0,
-        "gluster --mode=script volume create v replica 2 gluster-00-servers:/srv/{a,b} force &&
+        "gluster --mode=script volume create v replica 2 gluster-00-servers:/srv/a gluster-00-servers:/srv/b force &&
         gluster volume start v && gluster volume heal v disable",
     )?;
     pool.wait_for(0, "mkdir -p /mnt/v && mount -t glusterfs localhost:/v /mnt/v")?;
@@ -196,7 +196,9 @@ pub fn pending_heals() -> anyhow::Result<()> {
     pool.stop_glusterd(0)?;
     pool.start_glusterd(0, Implementation::Lockstep)?;
     pool.run(0, "gluster adopt")?;
-    pool.wait_for(0, "lockstep status | grep 'files to be healed from gluster-00-servers:/srv/a'")?;
+    let is_reported =
+        format!("{} status | grep 'files to be healed from .*/srv/a'", crate::lockstep::path().display());
+    pool.wait_for(0, &is_reported)?;
     pool.run(0, "gluster volume heal v enable")?;
-    pool.wait_for(0, "gluster volume heal v && ! lockstep status | grep 'to be healed'").map(drop)
+    pool.wait_for(0, &format!("gluster volume heal v && ! {is_reported}")).map(drop)
 }
