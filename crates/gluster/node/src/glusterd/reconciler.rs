@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gluster_api::{Brick, Geometry, Implementation, Volume, VolumeState};
+use gluster_api::{Brick, Implementation, Volume, VolumeState};
 use gluster_conf::findings::Component;
 use gluster_engine::pool::{Change, Pool};
 use threads::mpsc::{Receiver, channel};
@@ -127,10 +127,9 @@ impl Reconciler {
                     }
                 }
             }
-            // GlusterFS's daemon never finishes a dispersed file that is being written, which would stall the takeover.
-            let is_dispersed = |volume: &&Volume| matches!(volume.geometry, Geometry::Dispersed { .. });
+            // GlusterFS's daemon may never reconnect to a new `glusterd`, and then heals no brick that is added or replaced.
             if is_replicated && !pool.is_handed_back {
-                for volume in pool.volumes.iter().filter(is_dispersed) {
+                for volume in &pool.volumes {
                     self.self_heal.stop_original_daemon(volume);
                 }
             }

@@ -1,7 +1,7 @@
 //! This server's self-heal daemon. One serves all volumes, outlives `glusterd`, and is restarted if it dies.
 //!
-//! Each volume has a pid file, as in GlusterFS. A daemon that GlusterFS or an earlier release started for a volume
-//! keeps it until the volume's healing is switched off or the daemon exits.
+//! Each volume has a pid file, as in GlusterFS. A daemon that GlusterFS started for a volume keeps it until the pool is
+//! adopted, the volume's healing is switched off, or the daemon exits.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -81,15 +81,15 @@ impl SelfHealDaemon {
         self.separate_daemon(volume).into_iter().for_each(|pid| self.local.host.terminate(pid));
     }
 
-    /// Stops the volume's daemon if it is GlusterFS's.
+    /// Stops the volume's daemon if it is GlusterFS's. One of those can serve several volumes, and its command line names
+    /// only the first.
     pub fn stop_original_daemon(&self, volume: &Volume) {
-        let is_original = |pid: &u32| {
-            fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program.ends_with("glusterfsd"))
-        };
-        self.separate_daemon(volume)
-            .into_iter()
-            .filter(is_original)
-            .for_each(|pid| self.local.host.terminate(pid));
+        if let Some((pid, _)) =
+            self.local.host.find_process(&self.local.settings.self_heal_pid_file(volume), "shd/")
+            && fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program.ends_with("glusterfsd"))
+        {
+            self.local.host.terminate(pid);
+        }
     }
 
     fn separate_daemon(&self, volume: &Volume) -> Option<u32> {

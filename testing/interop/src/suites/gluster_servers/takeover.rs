@@ -65,6 +65,8 @@ fn take_over(pool: &Pool) -> anyhow::Result<()> {
         std::thread::sleep(LOAD);
     }
     pool.run(0, "gluster adopt")?;
+    pool.wait_for(0, "grep -q -e --all-volumes /proc/$(cat /var/run/gluster/shd/webData/*.pid)/cmdline")
+        .context("GlusterFS's self-heal daemon has not been replaced")?;
     for server in 0..SERVERS {
         pool.wait_for(server, &format!("[ $(gluster pool list | grep -c ' *Connected') = {SERVERS} ]"))?;
         let before = &before[server];
