@@ -109,7 +109,7 @@ pub fn upgrade(old: &Path, current: &Path) {
     assert_nothing_lost(&site);
 }
 
-/// Tests that an upgrade keeps the files that a mount with `defer-entries` has created while its brick stalls. The
+/// Tests that an upgrade keeps the directories that a mount with `defer-entries` has created while its brick stalls. The
 /// stall outlasts the time that the old worker allows itself for its exit.
 pub fn upgrade_with_deferred_entries(old: &Path, current: &Path) {
     let site = Site::boot(SERVERS, Init::Tiny);
@@ -122,17 +122,32 @@ pub fn upgrade_with_deferred_entries(old: &Path, current: &Path) {
     a.run(&format!("mkdir {DATA}; mount -t glusterfs -o defer-entries a:/data {DATA}"));
     a.install(current);
     let signal_bricks = |name: &str| site.all(&format!("pkill -{name} -f '[g]lusterfsd'"));
-    a.run(&format!("mkdir {DATA}/tree; cd {DATA}/tree; for i in {{1..64}}; do echo $i > early-$i; done"));
+    // A mount defers only for a thread that has changed many names in a row.
+    a.write(
+        "/root/mkdirs",
+        &format!(
+            "import os, time
+os.mkdir('{DATA}/tree')
+for i in range(64): os.mkdir(f'{DATA}/tree/early-{{i}}')
+os.mkdir('/run/ready')
+while not os.path.exists('/run/go'): time.sleep(0.01)
+for i in range(16): os.mkdir(f'{DATA}/tree/late-{{i}}')
+os.mkdir('/run/done')
+"
+        ),
+    );
+    a.run("setsid python3 /root/mkdirs < /dev/null > /dev/null 2>&1 &");
+    a.wait("test -e /run/ready");
     signal_bricks("STOP");
     a.run(&format!(
-        "cd {DATA}/tree; timeout 2 bash -c 'for i in {{1..16}}; do echo $i > late-$i; done'; cd /
-        test ! -e {BRICK}/tree/late-1
+        "touch /run/go; timeout 3 sh -c 'until test -e /run/done; do sleep 0.01; done'
+        test ! -e {BRICK}/tree/late-0
         setsid sh -c 'lockstep mount.glusterfs --upgrade {DATA}; echo $? > /run/upgraded' < /dev/null > /dev/null 2>&1 &
         sleep 7"
     ));
     signal_bricks("CONT");
     a.wait_for("cat /run/upgraded", &["0"]);
-    site.all(&format!("cd {BRICK}/tree; for i in {{1..16}}; do test \"$(< late-$i)\" = $i; done"));
+    site.all(&format!("test $(ls {BRICK}/tree | wc -l) = 80"));
     a.expect(1, "grep -rF 'has deferred' /var/log/glusterfs");
 }
 

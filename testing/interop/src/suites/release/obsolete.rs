@@ -32,8 +32,10 @@ pub fn upgrade(old: &Path, current: &Path) {
 
     a.install(current);
     a.prints(3, "lockstep upgrade", &["not upgraded: DRBD daemon", "not upgraded: glusterd", NAME]);
-    for command in ["drbd upgrade", "gfs2 upgrade /srv/gfs2", "mount.glusterfs --upgrade /srv/data"] {
-        a.prints(1, &format!("lockstep {command} 2>&1"), &[NAME]);
+    for (command, status) in
+        [("drbd upgrade", 1), ("gfs2 upgrade /srv/gfs2", 1), ("mount.glusterfs --upgrade /srv/data", 32)]
+    {
+        a.prints(status, &format!("lockstep {command} 2>&1"), &[NAME]);
     }
     assert_eq!(a.run(workers), before, "a daemon has been replaced");
     writer::progresses(a, "/srv/gfs2");
@@ -62,8 +64,7 @@ pub fn pool(old: &Path, current: &Path) {
     site.all("mkdir /bricks; glusterd");
     b.run("gluster volume create data b:/bricks/data force; gluster volume start data");
     gluster::await_bricks(b, "data", 1);
-    a.expect(1, "mkdir /srv/data; mount -t glusterfs b:/data /srv/data");
-    a.run(&format!("grep -rF '{NAME}' /var/log/glusterfs"));
+    a.prints(32, "mkdir /srv/data; mount -t glusterfs b:/data /srv/data 2>&1", &[NAME]);
 
     b.run("gluster --mode=script volume stop data; gluster --mode=script volume delete data");
     a.prints(1, "gluster peer probe b 2>&1", &[NAME]);
