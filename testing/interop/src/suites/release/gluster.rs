@@ -122,32 +122,32 @@ pub fn upgrade_with_deferred_entries(old: &Path, current: &Path) {
     a.run(&format!("mkdir {DATA}; mount -t glusterfs -o defer-entries a:/data {DATA}"));
     a.install(current);
     let signal_bricks = |name: &str| site.all(&format!("pkill -{name} -f '[g]lusterfsd'"));
-    // A mount defers only for a thread that has changed many names in a row.
+    // A mount defers only for a thread that changes names without a pause.
     a.write(
         "/root/mkdirs",
         &format!(
-            "import os, time
+            "import itertools, os
 os.mkdir('{DATA}/tree')
-for i in range(64): os.mkdir(f'{DATA}/tree/early-{{i}}')
-os.mkdir('/run/ready')
-while not os.path.exists('/run/go'): time.sleep(0.01)
-for i in range(16): os.mkdir(f'{DATA}/tree/late-{{i}}')
+for number in itertools.takewhile(lambda _: not os.path.exists('/run/stop'), itertools.count()):
+    os.mkdir(f'{DATA}/tree/{{number}}')
+    print(number, flush=True)
 os.mkdir('/run/done')
 "
         ),
     );
-    a.run("setsid python3 /root/mkdirs < /dev/null > /dev/null 2>&1 &");
-    a.wait("test -e /run/ready");
+    a.run("setsid python3 /root/mkdirs < /dev/null > /run/acknowledged 2> /run/errors &");
+    a.wait("test $(wc -l < /run/acknowledged) -gt 100");
     signal_bricks("STOP");
     a.run(&format!(
-        "touch /run/go; timeout 3 sh -c 'until test -e /run/done; do sleep 0.01; done'
-        test ! -e {BRICK}/tree/late-0
+        "touch /run/stop; test ! -e {BRICK}/tree/$(tail -n 1 /run/acknowledged)
         setsid sh -c 'lockstep mount.glusterfs --upgrade {DATA}; echo $? > /run/upgraded' < /dev/null > /dev/null 2>&1 &
         sleep 7"
     ));
     signal_bricks("CONT");
     a.wait_for("cat /run/upgraded", &["0"]);
-    site.all(&format!("test $(ls {BRICK}/tree | wc -l) = 80"));
+    a.wait("cat /run/errors; test -e /run/done");
+    let acknowledged = a.run("wc -l < /run/acknowledged");
+    site.all(&format!("test $(ls {BRICK}/tree | wc -l) = {acknowledged}"));
     a.expect(1, "grep -rF 'has deferred' /var/log/glusterfs");
 }
 
