@@ -545,3 +545,19 @@ fn a_worker_is_idle_until_the_configuration_gives_it_work() {
     gluster(&lab, "a", "volume delete v");
     await_state("idle");
 }
+
+#[test]
+fn a_subdirectory_of_a_former_brick_is_no_brick() {
+    if !can_run("a_subdirectory_of_a_former_brick_is_no_brick") {
+        return;
+    }
+    let lab = servers("subdirectory", &["a"]);
+    gluster(&lab, "a", "volume create v a:/bricks/v");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && mkdir /v/d && echo kept > /v/d/f && umount /v");
+    gluster(&lab, "a", "volume stop v");
+    gluster(&lab, "a", "volume delete v");
+    let output = lab.expect_status("a", &format!("{GLUSTER} volume create v a:/bricks/v/d force"), 1);
+    assert!(output.contains("was a directory inside a brick"), "{output}");
+    gluster(&lab, "a", "volume create v a:/bricks/v force");
+}

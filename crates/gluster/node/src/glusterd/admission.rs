@@ -51,6 +51,11 @@ pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Resu
     let objection = match (purpose, &contents.origin) {
         (_, Origin::Alias(other)) => format!("is the same directory as the brick {other}. Name another one"),
         (_, Origin::Overlap(other)) => overlap::objection(other),
+        (_, Origin::Subdirectory) => {
+            "was a directory inside a brick, so clients could not read its files. Name that brick's own directory, or name \
+             an empty one and copy the files into a mount"
+                .to_owned()
+        }
         (Purpose::Joining, _) if contents.has_entries => {
             "is not empty: as a new brick it would lose its files, or pass old ones off as current. Move the \
              directory aside, or name an empty one"
@@ -129,6 +134,7 @@ mod tests {
             (Origin::OtherVolume(Uuid::nil()), true, [true, false, false, false, false]),
             (Origin::OtherVolume(Uuid::nil()), false, [true, true, false, false, false]),
             (Origin::Overlap("/2".into()), true, [false, false, false, false, false]),
+            (Origin::Subdirectory, true, [false, false, false, false, false]),
             (Origin::Alias("a:/2".into()), false, [false, false, false, false, false]),
         ] {
             let contents = Contents { origin, has_entries, root_range: None };

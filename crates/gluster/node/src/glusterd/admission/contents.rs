@@ -5,6 +5,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use gluster_api::Brick;
+use gluster_format::ROOT;
+use gluster_format::brick::GFID;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -41,6 +43,8 @@ pub enum Origin {
     Alias(String),
     /// It is no brick yet, and is, contains or lies in the brick with this path.
     Overlap(String),
+    /// It was a directory inside a volume, and still has that gfid. A brick's root must have the root's.
+    Subdirectory,
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -75,6 +79,9 @@ fn origin(local: &LocalServer, volume_id: Uuid, brick: &Brick, has_entries: bool
     if let Some(other) = find_overlap(local, brick) {
         return Origin::Overlap(other);
     }
+    if has_inner_gfid(root) {
+        return Origin::Subdirectory;
+    }
     let is_served = has_been_served(root);
     if !is_served && !has_entries {
         return Origin::Blank;
@@ -104,6 +111,11 @@ fn origin(local: &LocalServer, volume_id: Uuid, brick: &Brick, has_entries: bool
         (_, Some(_)) => Origin::Superseded,
         (_, None) => Origin::Unrecorded,
     }
+}
+
+fn has_inner_gfid(root: &Path) -> bool {
+    let mut gfid = ROOT;
+    rustix::fs::lgetxattr(root, GFID, &mut gfid).is_ok() && gfid != ROOT
 }
 
 /// This server's brick of the volume `owner` whose directory is `root`.
