@@ -415,11 +415,10 @@ impl Controller {
             }
             let is_frozen =
                 is_repeated || task.resource().is_some_and(|id| frozen.contains(&self.components.of(id)));
-            let Some(member) =
-                self.members.get_mut(&node).filter(|_| !is_frozen && gate.admits(&node, &task))
-            else {
+            if is_frozen || !gate.admits(&node, &task) {
                 continue;
-            };
+            }
+            let Some(member) = self.members.get_mut(&node) else { continue };
             transition.take(index);
             gate.count(&node, &task);
             let action = Some((transition.number(), index));

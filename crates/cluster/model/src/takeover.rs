@@ -232,7 +232,7 @@ fn classify(primitive: &Primitive, is_cloned: bool) -> Writes<'_> {
     let may_be_unlocked: bool = parameter(primitive, "options").is_none_or(|own| own.contains("lock_nolock"));
     let parameter = |name: &str| parameter(primitive, name).unwrap_or_default();
     let agent: &str = &primitive.agent.name;
-    let is_ocf: bool = primitive.agent.class == "ocf";
+    let is_ocf = primitive.agent.class == "ocf";
     if is_ocf && agent == "drbd" && primitive.agent.provider.as_deref() == Some("lockstep") {
         return Writes::Drbd;
     }

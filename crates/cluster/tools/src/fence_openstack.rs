@@ -121,8 +121,8 @@ fn set_power_and_wait(cloud: &Cloud, server: &mut Server, is_on: bool, options: 
     let is_limited = options.power_timeout > 0
         && !options.disable_timeout.as_deref().map_or(has_fencer, cluster_cib::is_yes);
     let interval = options.stonith_status_sleep.map_or(POLL_INTERVAL, Duration::from_secs);
-    let began: Instant = Instant::now();
-    let mut is_accepted: bool = false;
+    let began = Instant::now();
+    let mut is_accepted = false;
     let mut conflicts: u32 = 0;
     let mut obstacle = String::new();
     let mut tolerate = |why: CloudError| {

@@ -166,7 +166,9 @@ impl DisperseSet {
         // Upstream's client stores the size only when it releases its lock.
         let is_being_written = members().any(|(_, it)| it.is_file() && it.dirty[DATA] > 0 && it.locks > 0);
         let latest = members().max_by_key(|(_, it)| (it.attributes.ctime, it.attributes.ctime_nsec));
-        let latest = latest.filter(|_| !is_being_written || self.holds_lock(&gfid));
+        if is_being_written && !self.holds_lock(&gfid) {
+            return Ok(None);
+        }
         Ok(latest.map(|(brick, it)| (brick, it.size)))
     }
 

@@ -156,9 +156,10 @@ impl Replicate {
 
     /// Fails if `replied` is one brick, and the thin arbiter blames it (EIO) or cannot be asked (ENOTCONN).
     pub(super) async fn check_thin_arbiter(&self, replied: BrickSet) -> Result<()> {
-        let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| replied.len() == 1) else {
+        let Some(arbiter) = &self.thin_arbiter else { return Ok(()) };
+        if replied.len() != 1 {
             return Ok(());
-        };
+        }
         if arbiter.cache.against(self.all().difference(replied)).is_some() {
             return Ok(());
         }
@@ -177,9 +178,10 @@ impl Replicate {
         kinds: &[TransactionType],
         record: impl Future<Output = T>,
     ) -> Result<T> {
-        let Some(arbiter) = self.thin_arbiter.as_ref().filter(|_| missed.len() == 1) else {
+        let Some(arbiter) = &self.thin_arbiter else { return Ok(record.await) };
+        if missed.len() != 1 {
             return Ok(record.await);
-        };
+        }
         let mut counts = NO_COUNTS;
         for brick in missed.iter() {
             kinds.iter().for_each(|kind| counts[brick][*kind as usize] = 1);

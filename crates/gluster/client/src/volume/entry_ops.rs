@@ -178,7 +178,7 @@ impl Volume {
         extra: &Dict<'static>,
         request: impl Fn(&'r [u8], &Dict<'static>) -> Request<'r>,
     ) -> Result<(usize, Replies)> {
-        let placed = self.explicit_placement(name).filter(|_| is_checked);
+        let placed = if is_checked { self.explicit_placement(name) } else { None };
         let name = placed.map_or(name, |(name, _)| name);
         let mut layout = self.layout(caller, parent).await?;
         loop {

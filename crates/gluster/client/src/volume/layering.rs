@@ -199,7 +199,7 @@ impl Volume {
         key: &str,
         update: impl Fn(&RequestedXattrs) -> Result<[u64; N]>,
     ) -> Result<[u64; N]> {
-        let gfid: Gfid = inode.gfid;
+        let gfid = inode.gfid;
         let fds: Option<&Fds> = seen.fds.as_ref();
         let run = async |at: usize| {
             let at = fds.map_or(at, |fds| fds.subvolume);

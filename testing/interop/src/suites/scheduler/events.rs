@@ -243,7 +243,7 @@ impl Cluster {
     fn change_definition(&mut self) -> Option<()> {
         let instance = self.any_instance(ACTIVE)?;
         let change: usize = self.random.between(0, 9);
-        let value: String = self.new_id("value");
+        let value = self.new_id("value");
         let mut on_one_node = self.pairs("instance_attributes", &[("state", &value)]).with("score", "5");
         let condition = self.element("expression").with("attribute", "#uname").with("operation", "eq");
         let children = vec![condition.with("value", self.any_node().name)];

@@ -118,10 +118,10 @@ impl Replicate {
     /// file. Returns whether it has parked a file that had several names.
     pub(super) async fn park(&self, job: &HealJob<'_>, sink: usize, file: &BrickCopy) -> Result<bool, Errno> {
         let gfid = file.attributes.gfid;
-        let Some(anonymous_dir) = self.self_heal.anonymous_dir.as_ref().filter(|_| gfid != Gfid::default())
-        else {
+        let Some(anonymous_dir) = &self.self_heal.anonymous_dir else { return Ok(false) };
+        if gfid == Gfid::default() {
             return Ok(false);
-        };
+        }
         let lookups = self.lookup_copies(Loc::Inode(gfid)).await;
         if lookups.iter().filter(|seen| !matches!(seen, Err(Errno::NOENT | Errno::STALE))).count() < 2 {
             return Ok(false);

@@ -164,9 +164,10 @@ impl Replicate {
         for _ in 0..LINKS_MAX {
             let copies = self.lookup_copies(Loc::Inode(gfid)).await;
             let is_linked = |at: &usize| copies[*at].as_ref().is_ok_and(|it| it.attributes.nlink > 1);
-            let Some(holder) = self.all().iter().find(is_linked).filter(|_| !is_linked(&brick)) else {
+            if is_linked(&brick) {
                 return Ok(());
-            };
+            }
+            let Some(holder) = self.all().iter().find(is_linked) else { return Ok(()) };
             let other = self.brick(holder).locate(gfid, |entry| Some(entry) == own.as_ref()).await;
             let (parent, name) = other.filter(|other| Some(other) != own.as_ref()).ok_or(Errno::NOTCONN)?;
             self.fill_path(parent, Absence::Unexplained).await;

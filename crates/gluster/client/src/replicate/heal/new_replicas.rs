@@ -51,9 +51,10 @@ impl Replicate {
                 return true;
             }
             let is_named = |brick: &usize| copies[*brick].as_ref().is_ok_and(|it| it.attributes.nlink > 0);
-            let Some(holder) = self.all().iter().find(is_named).filter(|_| attempts > 0) else {
+            let Some(holder) = self.all().iter().find(is_named) else { return false };
+            if attempts == 0 {
                 return false;
-            };
+            }
             attempts -= 1;
             let Some(path) = self.missing_path(holder, gfid, absence).await else {
                 // The directory may be clean because a healer has just created the inode.

@@ -74,7 +74,9 @@ impl GeoSupervisor {
         let may_run = is_in_charge && had_majority.elapsed() < ISOLATION_MAX;
         let started: Vec<&Session> =
             pool.sessions.iter().filter(|it| it.state == SessionState::Started).collect();
-        pool.sessions.iter().filter(|_| is_in_charge).for_each(|session| self.stop_original(session));
+        if is_in_charge {
+            pool.sessions.iter().for_each(|session| self.stop_original(session));
+        }
         for (id, worker) in &mut *running {
             let owner = started.iter().find(|session| session.id == *id).and_then(|session| session.owner);
             worker.is_cancelled.fetch_or(!may_run || owner != Some(self.local.id), Ordering::Relaxed);
@@ -89,7 +91,10 @@ impl GeoSupervisor {
         };
         running.retain(|id, worker| !worker.thread.is_finished() || worker.has_overlapped && !recheck(*id));
         heard.retain(|id, _| started.iter().any(|session| session.id == *id));
-        for session in started.into_iter().filter(|_| may_run && self.consensus.has_leader()) {
+        for session in started {
+            if !may_run || !self.consensus.has_leader() {
+                continue;
+            }
             self.claim_if_orphaned(&pool, session, heard.entry(session.id).or_insert_with(Instant::now));
             // The session may have had another id a moment ago.
             let is_running = running.values().any(|worker| worker.name == session.name());

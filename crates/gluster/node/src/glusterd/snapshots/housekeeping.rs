@@ -105,8 +105,10 @@ impl Housekeeping {
     pub fn follow_schedules(&self, failed: &mut HashMap<String, Instant>) -> Wake {
         let pool = self.local.pool();
         failed.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
-        for schedule in pool.schedules.iter().filter(|_| !pool.is_handed_back && self.is_first_server(&pool))
-        {
+        for schedule in &pool.schedules {
+            if pool.is_handed_back || !self.is_first_server(&pool) {
+                continue;
+            }
             if !failed.contains_key(&schedule.volume)
                 && let Err(refusal) = self.follow(schedule)
             {
