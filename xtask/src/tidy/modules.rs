@@ -15,7 +15,8 @@ const ORDERS: &[Order<'_>] = &[(
         // Connections, and what the environment provides.
         "reply", "payload", "session", "transport", "spawner", "buffer_store", "connection_snapshot",
         // What replication and dispersal share.
-        "inode", "delegations", "lock_request", "healer_client", "heal_progress", "heal_queue", "name_decision",
+        "inode", "delegations", "lock", "per_copy", "operation", "locator", "healer_client", "heal_progress",
+        "heal_queue", "name_decision",
         // The layers.
         "replicate", "disperse", "subvolume", "volume", "shard", "quick_read", "holds",
         "admission", "write_behind", "gate", "tree_removals", "file_system",

@@ -14,13 +14,17 @@ pub(crate) struct ConnectionSnapshot {
     members: Members,
 }
 
-pub(crate) type SetConnection = Arc<dyn Fn() -> Option<u32> + Send + Sync>;
+/// The connection to a disperse set as a whole.
+pub(crate) trait SetConnection: Send + Sync {
+    /// Like [`Transport::connection`].
+    fn number(&self) -> Option<u32>;
+}
 
 #[derive(Clone)]
 enum Members {
     /// Bricks, by transport number.
     Bricks(Arc<dyn Transport>, Arc<[usize]>),
-    Set(SetConnection),
+    Set(Arc<dyn SetConnection>),
 }
 
 impl ConnectionSnapshot {
@@ -34,14 +38,14 @@ impl ConnectionSnapshot {
         }
     }
 
-    pub fn of_set(epoch: u64, connection: &SetConnection) -> Self {
-        Self { epoch, connections: vec![connection()], members: Members::Set(Arc::clone(connection)) }
+    pub fn of_set(epoch: u64, connection: Arc<dyn SetConnection>) -> Self {
+        Self { epoch, connections: vec![connection.number()], members: Members::Set(connection) }
     }
 
     pub fn is_still_connected(&self, replica: usize) -> bool {
         let current = || match &self.members {
             Members::Bricks(transport, bricks) => transport.connection(bricks[replica]),
-            Members::Set(connection) => connection(),
+            Members::Set(connection) => connection.number(),
         };
         self.connections[replica].is_some() && self.connections[replica] == current()
     }

@@ -1,6 +1,6 @@
 //! Dispersal (`cluster/disperse`): erasure coding across the bricks of a disperse set.
 //!
-//! DHT addresses a disperse set as a whole, with requests that [`DisperseSet::serve`] executes.
+//! DHT sees one copy of each inode, through the operations of [`crate::subvolume`].
 //!
 //! Each brick stores a version, a dirty mark and the file's size with every inode. Bricks with the same version
 //! and size are *good* if there are enough of them to decode. The invariants are:
@@ -13,12 +13,14 @@
 //! - Overwritten data is flushed before the dirty mark is cleared.
 //! - Every change of a version is flushed, except a new inode's first one. A power cut therefore leaves the good
 //!   bricks at most one step apart.
+//! - An operation runs to its end. One that was dropped halfway would keep its locks and leave the fragments torn.
 //! - A read takes one fragment more than it needs, if there is one, and returns only data that fits both.
 
 mod answers;
 mod brick_lock;
 mod claims;
 mod contents;
+mod copies;
 mod eager_lock;
 mod entries;
 mod evidence;
@@ -39,52 +41,53 @@ mod read;
 mod recovery;
 mod repair;
 mod resize;
-
 mod session;
 mod sink_entries;
 mod stripes;
-mod submission;
 mod target;
 mod transaction;
 mod version;
 mod write;
 
-pub(crate) use lost_and_found::GFID as LOST_AND_FOUND;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use gluster_erasure::{CHUNK_BYTES, Code};
 use gluster_format::Gfid;
-use gluster_format::fop::{Reply, Request, StatFs};
 use gluster_format::quota::Usage;
-use gluster_format::rpc::Caller;
 
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::delegations::Delegations;
-use crate::graph::DisperseOptions;
+use crate::graph::{DisperseOptions, Subvolume};
 use crate::heal_progress::CrawlProgress;
 use crate::heal_queue::HealQueue;
 use crate::healer_client::HealerClient;
-use crate::{Errno, RawReply, Result, TranslatorState, Transport};
+use crate::{TranslatorState, Transport};
 
-pub(crate) use entries::REMOVED_DIRECTORY;
+pub(crate) use listing::OpenDirectory;
+pub(crate) use lost_and_found::GFID as LOST_AND_FOUND;
+
+/// The only copy that DHT sees: the set as a whole.
+pub(crate) const WHOLE: BrickSet = BrickSet::one(0);
 
 /// The bricks of one disperse set, and this client's state for them. Bricks are addressed by their index in the
 /// set, which is also their row in the code.
 pub(crate) struct DisperseSet {
     /// The translator's name, which is also the domain of the inode locks.
-    name: String,
+    pub name: String,
+    /// The name under which DHT lists this subvolume ([`Subvolume::alias`]).
+    alias: String,
+    /// The xattrs that the layer above DHT needs.
+    pub requested_xattrs: &'static [&'static str],
     /// The bricks' transport numbers.
     numbers: Arc<[usize]>,
     options: DisperseOptions,
     transport: Arc<dyn Transport>,
     eager_locks: eager_lock::EagerLocks,
     files: open_files::OpenFiles,
-    directories: listing::OpenDirectories,
     session: session::Session,
     delegations: Delegations,
     progress: CrawlProgress,
@@ -95,22 +98,25 @@ pub(crate) struct DisperseSet {
 }
 
 impl DisperseSet {
+    /// `numbers` maps each brick of the graph to its transport number.
     pub fn new(
-        name: &str,
+        subvolume: &Subvolume,
         numbers: &[usize],
         options: DisperseOptions,
         transport: Arc<dyn Transport>,
     ) -> Self {
+        let numbers: Vec<usize> = subvolume.bricks.iter().map(|brick| numbers[*brick]).collect();
         let (running_max, queued_max) = options.background_heals();
         Self {
-            name: name.to_owned(),
-            numbers: numbers.into(),
+            name: subvolume.name.clone(),
+            alias: subvolume.alias.clone(),
+            requested_xattrs: subvolume.requested_xattrs,
+            numbers: numbers.as_slice().into(),
             options,
-            delegations: Delegations::new(&transport, numbers.to_vec()),
+            delegations: Delegations::new(&transport, numbers),
             transport,
             eager_locks: eager_lock::EagerLocks::default(),
             files: open_files::OpenFiles::default(),
-            directories: listing::OpenDirectories::default(),
             session: session::Session::default(),
             progress: CrawlProgress::default(),
             torn_link_files: heal::TornLinkFiles::default(),
@@ -121,6 +127,11 @@ impl DisperseSet {
 
     pub const fn delegations(&self) -> &Delegations {
         &self.delegations
+    }
+
+    /// Whether `name`, taken from a link file, refers to this subvolume.
+    pub fn is_named(&self, name: &str) -> bool {
+        self.name == name || self.alias == name
     }
 
     const fn code(&self) -> &Code {
@@ -186,84 +197,13 @@ impl DisperseSet {
         tracing::warn!("{}: {} is damaged: {what}", self.name, path.escape_ascii());
     }
 
-    /// Executes a request as a brick would. An error stands for a reply that carries nothing else.
-    fn serve<'a>(
-        self: &'a Arc<Self>,
-        caller: &'a Caller<'static>,
-        request: &'a Request<'a>,
-        payload: &'a write::WriteData,
-    ) -> BoxFuture<'a, Result<RawReply>> {
-        match request {
-            Request::Lookup(lookup) => Box::pin(self.lookup(caller, lookup)),
-            Request::Stat(stat) => Box::pin(self.stat(caller, stat.gfid, &stat.xdata)),
-            Request::FStat(stat) => Box::pin(self.stat(caller, stat.gfid, &stat.xdata)),
-            Request::GetXattr(get) => Box::pin(self.get_xattr(caller, get)),
-            Request::ReadLink(link) => Box::pin(self.read_metadata(caller, link.gfid, request)),
-            Request::Access(access) => Box::pin(self.read_metadata(caller, access.gfid, request)),
-            Request::SetAttr(_)
-            | Request::FSetAttr(_)
-            | Request::SetXattr(_)
-            | Request::RemoveXattr(_)
-            | Request::XattrOp(_)
-            | Request::FXattrOp(_) => Box::pin(self.change_metadata(caller, request)),
-            Request::Create(create) => Box::pin(self.create(caller, create)),
-            Request::MkNod(_)
-            | Request::MkDir(_)
-            | Request::SymLink(_)
-            | Request::Link(_)
-            | Request::Rename(_)
-            | Request::Unlink(_)
-            | Request::RmDir(_) => Box::pin(self.change_entries(caller, request)),
-            Request::Open(open) => Box::pin(self.open(caller, open)),
-            Request::Release(release) => Box::pin(self.release(release.gfid, release.fd)),
-            Request::Read(read) => Box::pin(self.read(caller, read)),
-            Request::Seek(seek) => Box::pin(self.seek(seek)),
-            Request::Write(write) => Box::pin(self.write(caller, write, payload)),
-            Request::Fsync(fsync) => Box::pin(self.fsync(fsync)),
-            Request::Truncate(to) => Box::pin(self.truncate(caller, to.gfid, None, to.offset)),
-            Request::FTruncate(to) => Box::pin(self.truncate(caller, to.gfid, Some(to.fd), to.offset)),
-            Request::Fallocate(fallocate) => Box::pin(self.fallocate(caller, fallocate)),
-            Request::Discard(discard) => Box::pin(self.discard(caller, discard)),
-            Request::ZeroFill(fill) => Box::pin(self.zero_fill(caller, fill)),
-            Request::OpenDir(open) => Box::pin(async { Ok(self.open_directory(open.gfid)) }),
-            Request::ReadDirP(read) => Box::pin(self.read_directory(caller, read)),
-            Request::FsyncDir(fsync) => Box::pin(self.sync_directory(fsync.gfid)),
-            Request::ReleaseDir(release) => Box::pin(async { self.release_directory(release.fd) }),
-            Request::InodeLk(_) | Request::FInodeLk(_) | Request::EntryLk(_) => {
-                Box::pin(self.forward_lock(caller, request))
-            }
-            Request::Lk(lock) => Box::pin(self.posix_lock(caller, lock)),
-            Request::Flush(flush) => Box::pin(self.flush(caller, flush)),
-            Request::FGetXattr(get) => Box::pin(self.interrupt_lock(caller, get)),
-            Request::StatFs(_) => Box::pin(self.statfs(caller, request)),
-            // DHT sends none of the others.
-            _ => Box::pin(async { Err(Errno::OPNOTSUPP) }),
-        }
-    }
-
-    /// The space of the set is that of its smallest brick, times the number of data bricks.
-    async fn statfs(&self, caller: &Caller<'_>, request: &Request<'_>) -> Result<RawReply> {
-        let answers = self.send(&self.snapshot(), self.all(), caller, |_| request.clone()).await;
-        answers.require(self.data_bricks())?;
-        let replies = answers.decoded::<Reply<'_, StatFs>>().into_iter().map(|(_, reply)| reply);
-        let least_free = |reply: &Reply<'_, StatFs>| reply.body.bavail.saturating_mul(reply.body.frsize);
-        let mut fullest = replies.min_by_key(least_free).ok_or(Errno::IO)?;
-        // A quota's figures are already those of the whole volume.
-        if !fullest.xdata.contains("quota-deem-statfs") {
-            for blocks in [&mut fullest.body.blocks, &mut fullest.body.bfree, &mut fullest.body.bavail] {
-                *blocks = blocks.saturating_mul(self.data_bricks() as u64);
-            }
-        }
-        Ok(RawReply::encode(&fullest))
-    }
-
     /// The usage of whole files, given that of one brick's fragments.
     pub fn whole_usage(&self, fragments: Usage) -> Usage {
         Usage { bytes: fragments.bytes.saturating_mul(self.data_bricks() as i64), ..fragments }
     }
 
-    pub fn brick_numbers(&self) -> &[usize] {
-        &self.numbers
+    pub fn brick_numbers(&self) -> Vec<usize> {
+        self.numbers.to_vec()
     }
 
     /// Whether enough bricks to decode are usable. `is_usable` is called with transport numbers.

@@ -7,8 +7,8 @@ use futures_channel::oneshot;
 use futures_util::future::join_all;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{
-    ANONYMOUS_FD, Entry, EntryPlus, FTruncate, GetXattr, Listing, Lookup, OpenDir, OpenedFd, PrePost,
-    ReadDir, Release, Rename, Request, RmDir, Unlink, Values,
+    ANONYMOUS_FD, Entry, EntryPlus, FTruncate, Listing, Lookup, OpenDir, OpenedFd, PrePost, ReadDir, Release,
+    Rename, Request, RmDir, Unlink, Values,
 };
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
@@ -17,6 +17,8 @@ use uuid::Uuid;
 
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
+use crate::locator::{self, Dentry, Tree};
+use crate::operation::{READDIR_BYTES, xattrs_request};
 use crate::{Errno, Payload, RawReply, Result, Transport};
 
 /// The pid `GF_CLIENT_PID_SELF_HEALD`, for calls that create an inode. Upstream's bricks need it for their
@@ -36,46 +38,46 @@ pub fn healer_caller() -> Caller<'static> {
 /// (`indices/xattrop`).
 pub const PENDING_INDEX: &str = "glusterfs.xattrop_index_gfid";
 
-/// Virtual xattrs that return an inode's path. Upstream answers `GFID_TO_PATH_KEY` from its inode table, and
-/// `GFID2PATH_VIRT_XATTR_KEY` from disk.
-const PATH_KEYS: [&str; 2] = ["glusterfs.gfid2path", "glusterfs.gfidtopath"];
-
-const READDIR_BYTES: u32 = 128 << 10;
-
-/// A directory entry: the parent's gfid and the name.
-pub type Dentry = (Gfid, Vec<u8>);
-
-pub fn rename_request<'a>(old: (Gfid, &'a [u8]), new: (Gfid, &'a [u8]), xdata: Dict<'a>) -> Request<'a> {
+pub fn rename_request<'a>(old: (Gfid, &'a [u8]), new: (Gfid, &'a [u8])) -> Request<'a> {
     let old_name = old.1.into();
     let new_name = new.1.into();
-    Request::Rename(Rename { old_parent: old.0, new_parent: new.0, old_name, new_name, xdata })
+    Request::Rename(Rename {
+        old_parent: old.0,
+        new_parent: new.0,
+        old_name,
+        new_name,
+        xdata: Dict::default(),
+    })
 }
 
-/// Something that answers requests: a brick, or a disperse set as a whole.
-pub trait Endpoint {
-    /// The receiver is cancelled by a disconnect.
-    fn send(&self, caller: &Caller<'_>, request: Request<'_>) -> oneshot::Receiver<RawReply>;
-}
-
+/// Calls one brick with a healer's credentials.
 #[derive(Clone)]
-pub struct Brick {
+pub struct HealerClient {
     transport: Arc<dyn Transport>,
     number: usize,
 }
 
-impl Endpoint for Brick {
-    fn send(&self, caller: &Caller<'_>, request: Request<'_>) -> oneshot::Receiver<RawReply> {
-        self.transport.call(self.number, caller, &request, Payload::default())
+impl Tree for HealerClient {
+    async fn virtual_xattr(&self, gfid: Gfid, key: &str) -> Result<Vec<u8>> {
+        self.xattr(gfid, key).await
+    }
+
+    async fn inode_named(&self, parent: Gfid, name: &[u8]) -> Result<Gfid> {
+        Ok(self.lookup(parent, name).await?.gfid)
     }
 }
 
-/// Calls an endpoint with a healer's credentials.
-#[derive(Clone)]
-pub struct HealerClient<E = Brick>(pub E);
-
 impl HealerClient {
     pub fn new(transport: &Arc<dyn Transport>, number: usize) -> Self {
-        Self(Brick { transport: Arc::clone(transport), number })
+        Self { transport: Arc::clone(transport), number }
+    }
+
+    fn connection(&self) -> Option<u32> {
+        self.transport.connection(self.number)
+    }
+
+    fn send(&self, caller: &Caller<'_>, request: Request<'_>) -> oneshot::Receiver<RawReply> {
+        self.transport.call(self.number, caller, &request, Payload::default())
     }
 
     /// Opens one of the brick's indices, unless the brick has not created it yet.
@@ -118,32 +120,27 @@ impl HealerClient {
     }
 
     pub async fn open_directory(&self, gfid: Gfid) -> Result<DirectoryReader> {
-        let connection = self.0.transport.connection(self.0.number);
+        let connection = self.connection();
         let answer = self.call(Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
         let fd = answer.body::<OpenedFd>()?.fd;
         Ok(DirectoryReader { brick: self.clone(), connection, gfid, fd, offset: 0 })
     }
-}
 
-impl<E: Endpoint> HealerClient<E> {
     pub async fn call(&self, request: Request<'_>) -> Result<RawReply> {
         let creates = matches!(request, Request::MkNod(_) | Request::MkDir(_));
         let pid = if creates { SELF_HEALD_PID } else { HEALER_PID };
-        RawReply::receive(self.0.send(&Caller { pid, ..Caller::default() }, request)).await
+        RawReply::receive(self.send(&Caller { pid, ..Caller::default() }, request)).await
     }
 
     pub async fn xattr(&self, gfid: Gfid, key: &str) -> Result<Vec<u8>> {
-        let name_bytes = key.len() as u32;
-        let name = key.as_bytes().into();
-        let request = GetXattr { gfid, name_bytes, name, ..GetXattr::default() };
-        let answer = self.call(Request::GetXattr(request)).await?;
+        let answer = self.call(xattrs_request(gfid, key.as_bytes())).await?;
         let values = answer.body::<Values<'_>>()?.values;
         values.get(key).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::IO)
     }
 
     /// The value of a virtual xattr that is text, or `None` if the brick does not provide it.
     pub async fn text_xattr(&self, gfid: Gfid, key: &str) -> Option<Vec<u8>> {
-        Value::Text(self.xattr(gfid, key).await.ok()?.into()).as_text().map(<[u8]>::to_vec)
+        locator::text_xattr(self, gfid, key).await
     }
 
     pub async fn index_gfid(&self, index_key: &str) -> Result<Gfid> {
@@ -152,12 +149,7 @@ impl<E: Endpoint> HealerClient<E> {
 
     /// An inode's path, or `<gfid:…>` if the brick cannot resolve it.
     pub async fn path(&self, gfid: Gfid) -> Vec<u8> {
-        for key in PATH_KEYS {
-            if let Some(path) = self.text_xattr(gfid, key).await.filter(|path| path.starts_with(b"/")) {
-                return path.strip_suffix(b"/").filter(|rest| !rest.is_empty()).unwrap_or(&path).to_vec();
-            }
-        }
-        format!("<gfid:{}>", Uuid::from_bytes(gfid)).into_bytes()
+        locator::path(self, gfid).await
     }
 
     /// The attributes of the inode that `name` in `parent` refers to.
@@ -168,47 +160,7 @@ impl<E: Endpoint> HealerClient<E> {
 
     /// Finds a name of an inode. Returns one for which `is_last_resort` holds only if the inode has no other.
     pub async fn locate(&self, gfid: Gfid, is_last_resort: impl Fn(&Dentry) -> bool) -> Option<Dentry> {
-        let path = self.path(gfid).await;
-        let found = self.follow(&path, gfid, &is_last_resort).await;
-        if found.is_some() || !path.starts_with(b"/") {
-            return found;
-        }
-        // Another heal may just have moved the inode or a directory above it.
-        self.follow(&self.path(gfid).await, gfid, &is_last_resort).await
-    }
-
-    async fn follow(
-        &self,
-        path: &[u8],
-        gfid: Gfid,
-        is_last_resort: impl Fn(&Dentry) -> bool,
-    ) -> Option<Dentry> {
-        let mut entry = None;
-        let mut fallback = None;
-        let mut reached = ROOT;
-        for name in path.strip_prefix(b"/")?.split(|byte| *byte == b'/') {
-            // The paths of several hard links are joined by colons.
-            let mut ends_path = name.ends_with(b":");
-            for name in [Some(name), name.strip_suffix(b":")].into_iter().flatten() {
-                if let Ok(found) = self.lookup(reached, name).await {
-                    ends_path &= !name.ends_with(b":");
-                    entry = Some((reached, name.to_vec()));
-                    reached = found.gfid;
-                    break;
-                }
-            }
-            if reached == gfid {
-                if !is_last_resort(entry.as_ref()?) {
-                    return entry;
-                }
-                fallback = entry.take();
-                reached = ROOT;
-            } else if ends_path {
-                // A crash during a rename has left this path behind.
-                reached = ROOT;
-            }
-        }
-        fallback
+        locator::locate(self, gfid, is_last_resort).await
     }
 
     /// Removes an entry from an index or from the anonymous inode directory. If that fails, the next crawl
@@ -247,7 +199,7 @@ impl DirectoryReader {
     }
 
     fn is_connected(&self) -> bool {
-        self.brick.0.transport.connection(self.brick.0.number) == self.connection
+        self.brick.connection() == self.connection
     }
 
     fn request(&self) -> Result<ReadDir<'static>> {
@@ -280,7 +232,7 @@ impl Drop for DirectoryReader {
     fn drop(&mut self) {
         if self.is_connected() {
             let request = Request::ReleaseDir(Release { gfid: self.gfid, fd: self.fd, ..Release::default() });
-            drop(self.brick.0.send(&healer_caller(), request));
+            drop(self.brick.send(&healer_caller(), request));
         }
     }
 }

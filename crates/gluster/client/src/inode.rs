@@ -15,6 +15,7 @@ use gluster_format::iatt::Iatt;
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
+use crate::brick_set::BrickSet;
 use crate::layout::Layout;
 
 pub(crate) use handle::Fds;
@@ -102,6 +103,17 @@ impl Inode {
     /// Whether this client has the file open on any brick.
     pub(crate) fn is_open(&self) -> bool {
         self.handles().iter().any(|handle| handle.has_descriptors())
+    }
+
+    /// The copies on which one of this client's open files has the same descriptor as `fds`.
+    pub(crate) fn copies_sharing(&self, fds: &Fds) -> BrickSet {
+        let mut shared = BrickSet::NONE;
+        for other in self.handles().iter().filter(|other| !other.is_closed()).map(|other| other.fds()) {
+            if other.subvolume == fds.subvolume {
+                shared = shared.union((0..fds.len()).filter(|copy| other[*copy] == fds[*copy]).collect());
+            }
+        }
+        shared
     }
 
     /// Records that a link was removed. `names` is the link count before the removal.

@@ -24,6 +24,13 @@ pub(crate) const LOCKS_IN_DOMAIN: &str = "glusterfs.inodelk-dom-count";
 pub(crate) const LOCK_COUNT: &str = "glusterfs.inodelk-count";
 pub(crate) const INTERNAL_FOP_KEY: &str = "glusterfs-internal-fop";
 
+/// The xdata key that makes SETXATTR and REMOVEXATTR return the attributes, which reveal a migration
+/// (`DHT_IATT_IN_XDATA_KEY`).
+pub(crate) const WITH_ATTRIBUTES: &str = "dht-get-iatt-in-xattr";
+
+/// The XATTROP operation that adds arrays of big-endian 64-bit numbers (`GF_XATTROP_ADD_ARRAY64`).
+pub(crate) const ADD_ARRAY64: u32 = 1;
+
 /// The xdata that marks a request as internal, which exempts it from a brick's reserve of free space.
 pub(crate) fn internal_xdata() -> Dict<'static> {
     Dict::from_iter([(INTERNAL_FOP_KEY.as_bytes(), Value::text("yes"))])

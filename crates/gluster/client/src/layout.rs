@@ -11,6 +11,8 @@ pub(crate) const LAYOUT: &str = "trusted.glusterfs.dht";
 pub(crate) const MDS: &str = "trusted.glusterfs.dht.mds";
 /// The xattr that records a directory's old and new name during a rename. Upstream ignores it.
 pub(crate) const RENAME: &str = "trusted.glusterfs.dht.rename";
+/// The xattr that records a migration's state. Upstream's clients hide it, and upstream's self-heal copies it.
+pub(crate) const MIGRATION_RECORD: &str = "trusted.glusterfs.dht.migration";
 /// The xattr on a link file that names the subvolume with the data.
 pub(crate) const LINK: &str = gluster_format::brick::LINK_TO;
 

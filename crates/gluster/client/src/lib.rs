@@ -3,7 +3,7 @@
 //!
 //! A mount calls a [`FileSystem`], which splits large files into shards if the volume is sharded. Below it, a
 //! [`Volume`] hashes names to subvolumes (upstream's `cluster/distribute`). Each subvolume is a replica set
-//! of one or more bricks (`cluster/replicate`), or a disperse set that looks like one brick (`cluster/disperse`).
+//! of one or more bricks (`cluster/replicate`) or a disperse set (`cluster/disperse`), which offer the same operations.
 //! Operations are `async` functions. The crate does no I/O
 //! itself: RPC, time, randomness and task spawning come from a [`Transport`], which the mount and the
 //! simulation implement.
@@ -34,10 +34,13 @@ mod holds;
 mod inode;
 mod keys;
 mod layout;
+mod locator;
+mod lock;
 mod lock_ranges;
-mod lock_request;
 mod name_decision;
+mod operation;
 mod payload;
+mod per_copy;
 mod quick_read;
 mod quorum;
 mod replicate;
@@ -62,6 +65,7 @@ pub use graph::{Graph, Unsupported};
 pub use heal_progress::CrawlStats;
 pub use holds::{HOLD_PERIOD, HeldInode};
 pub use inode::{Handle, Inode, WriteFailure};
+pub use operation::{Allocation, ReadBytes};
 pub use payload::Payload;
 pub use quorum::Quorum;
 pub use replicate::{HealEntry, HealStatus, Resolution, ResolveError};
@@ -72,7 +76,7 @@ pub use state::TranslatorState;
 pub use transport::{Task, Transport};
 pub use volume::rebalance::{RebalancePlan, RebalanceProgress};
 pub use volume::{
-    Allocation, BrickPosition, DirEntry, DirStream, DirectoryQuota, Exclusion, FileName, Health,
-    HolderRecord, QuotaCrawl, ReadBytes, SetAttributes, SplitBrainAdmin, Standing, Volume, WriteDelegations,
+    BrickPosition, DirEntry, DirStream, DirectoryQuota, Exclusion, FileName, Health, HolderRecord,
+    QuotaCrawl, SetAttributes, SplitBrainAdmin, Standing, Volume, WriteDelegations,
 };
 pub use write_behind::file_to_reclaim;

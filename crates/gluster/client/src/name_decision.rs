@@ -13,7 +13,7 @@
 use gluster_format::Gfid;
 
 use crate::Errno;
-use crate::healer_client::Dentry;
+use crate::locator::Dentry;
 
 /// The most other names of one inode that a healer examines.
 pub const NAMES_MAX: usize = 8;

@@ -13,6 +13,7 @@ mod leases;
 mod lock;
 mod lookup;
 mod missed_lookups;
+mod operations;
 mod preconditions;
 mod read_child;
 mod readable;
@@ -33,19 +34,19 @@ use crate::connection_snapshot::ConnectionSnapshot;
 use crate::delegations::Delegations;
 use crate::graph::Subvolume;
 use crate::keys::DIRTY;
+use crate::operation::LookupResult;
 use crate::quorum::Quorum;
 use crate::transport::Transport;
 
-pub(crate) use changelog::TransactionType;
+use changelog::TransactionType;
 pub(crate) use heal::{ANONYMOUS_INODE_DIR_PREFIX, Absence};
 pub use heal::{HealEntry, HealStatus, LosingDirectory, Resolution, ResolveError};
-pub(crate) use lock::{HeldLocks, Lock};
-pub(crate) use lookup::{Loc, LookupResult};
-pub(crate) use replies::Replies;
-pub(crate) use transaction::Transaction;
+pub(crate) use operations::OpenDirectory;
+use replies::Replies;
+use transaction::Transaction;
 
-/// One replica set, which DHT uses as a subvolume. [`crate::Volume`] calls it for lookups, reads and
-/// transactions; with a single brick, changes need no locks or changelogs.
+/// One replica set, which DHT uses as a subvolume. `operations.rs` turns DHT's operations into
+/// reads and transactions; with a single brick, changes need no locks or changelogs.
 ///
 /// Bricks are addressed by replica index, their position in the set. `changelog.rs` states the invariants
 /// that transactions maintain. Each file below `replicate/` has the methods of one subject.

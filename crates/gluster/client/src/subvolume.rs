@@ -1,42 +1,59 @@
-//! What distribution (DHT) needs of a subvolume, which is a replica set or a disperse set.
+//! The operations of a subvolume, which is a replica set or a disperse set. Both kinds have a method of the same name for
+//! each, and choose the bricks' requests, locks and changelogs themselves.
 //!
-//! DHT addresses a subvolume's *members*, each of which has a connection, descriptors and a copy of every inode. Those of
-//! a replica set are its bricks. A disperse set is its own only member.
+//! A subvolume stores one or more *copies* of each inode, each of which has its own connection and descriptors. A replica
+//! set has one on each brick. A disperse set has one, which its bricks store together.
 
-mod dispersed;
+mod copies;
+mod entries;
+mod files;
 mod healing;
-mod operations;
+mod inodes;
+mod listing;
+mod locks;
 
 use std::sync::Arc;
 
 use gluster_format::Gfid;
-use gluster_format::dict::{Dict, Value};
 use gluster_format::quota::Usage;
 
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::delegations::Delegations;
-use crate::disperse::{DisperseSet, REMOVED_DIRECTORY};
+use crate::disperse::{DisperseSet, WHOLE};
 use crate::replicate::Replicate;
 use crate::session::PinnedFile;
 use crate::{LogicalTime, TranslatorState, Transport, graph};
-use dispersed::{Dispersed, WHOLE};
 
-/// Evaluates an expression with `$set` bound to the replica set or the disperse set, which have methods of the same name.
+pub(crate) use listing::OpenDirectory;
+
+/// Evaluates an expression with `$set` bound to the replica set or the disperse set.
 macro_rules! with_set {
     ($subvolume:expr, |$set:ident| $body:expr) => {
         match $subvolume {
             Subvolume::Replicated($set) => $body,
-            Subvolume::Dispersed(Dispersed { $set, .. }) => $body,
+            Subvolume::Dispersed($set) => $body,
         }
     };
 }
 use with_set;
 
+/// Like [`with_set`], and awaits the operation. A disperse set's futures are boxed, because their size would otherwise be
+/// part of every request on a replicated volume.
+macro_rules! on_set {
+    ($subvolume:expr, |$set:ident| $operation:expr) => {
+        match $subvolume {
+            Subvolume::Replicated($set) => $operation.await,
+            Subvolume::Dispersed($set) => futures_util::FutureExt::boxed($operation).await,
+        }
+    };
+}
+use on_set;
+
 pub(crate) enum Subvolume {
     /// One or more bricks with whole copies.
     Replicated(Arc<Replicate>),
-    Dispersed(Dispersed),
+    Dispersed(Arc<DisperseSet>),
 }
 
 impl Subvolume {
@@ -52,9 +69,7 @@ impl Subvolume {
                 Replicate::new(index, subvolume, numbers, transport, this.clone())
             }));
         };
-        let own: Vec<usize> = subvolume.bricks.iter().map(|brick| numbers[*brick]).collect();
-        let set = Arc::new(DisperseSet::new(&subvolume.name, &own, options, Arc::clone(&transport)));
-        Self::Dispersed(Dispersed::new(subvolume, set, transport))
+        Self::Dispersed(Arc::new(DisperseSet::new(subvolume, numbers, options, transport)))
     }
 
     /// Gives access to what only replication has: cached names, split-brains and parked inodes.
@@ -63,7 +78,7 @@ impl Subvolume {
     }
 
     const fn disperse_set(&self) -> Option<&Arc<DisperseSet>> {
-        if let Self::Dispersed(it) = self { Some(&it.set) } else { None }
+        if let Self::Dispersed(set) = self { Some(set) } else { None }
     }
 
     pub fn delegations(&self) -> &Delegations {
@@ -79,7 +94,7 @@ impl Subvolume {
                     let mut sizes = set.data_bricks().iter().map(|member| size(&copies[member]));
                     sizes.next().filter(|first| sizes.all(|other| other == *first))?
                 }
-                Self::Dispersed(it) => it.set.size_while_writing(&gfid)?,
+                Self::Dispersed(set) => set.size_while_writing(&gfid)?,
             };
             let mut file = copies.swap_remove(0);
             file.attributes.size = size;
@@ -88,38 +103,25 @@ impl Subvolume {
     }
 
     pub fn name(&self) -> &str {
-        match self {
-            Self::Replicated(set) => &set.name,
-            Self::Dispersed(it) => &it.name,
-        }
+        with_set!(self, |set| &set.name)
     }
 
     /// Whether `name`, taken from a link file, refers to this subvolume.
     pub fn is_named(&self, name: &str) -> bool {
-        match self {
-            Self::Replicated(set) => set.is_named(name),
-            Self::Dispersed(it) => it.name == name || it.alias == name,
-        }
-    }
-
-    /// The xattrs that the layer above DHT needs.
-    pub fn requested_xattrs(&self) -> &'static [&'static str] {
-        match self {
-            Self::Replicated(set) => set.requested_xattrs,
-            Self::Dispersed(it) => it.requested_xattrs,
-        }
+        with_set!(self, |set| set.is_named(name))
     }
 
     /// The bricks' transport numbers.
     pub fn brick_numbers(&self) -> Vec<usize> {
-        match self {
-            Self::Replicated(set) => set.brick_numbers(),
-            Self::Dispersed(it) => it.set.brick_numbers().to_vec(),
-        }
+        with_set!(self, |set| set.brick_numbers())
     }
 
     pub fn member_count(&self) -> usize {
         self.replicas().map_or(1, |set| set.replica_count())
+    }
+
+    pub fn copies(&self) -> BrickSet {
+        BrickSet::first(self.member_count())
     }
 
     /// The members that store file data: all except an arbiter.
@@ -129,17 +131,11 @@ impl Subvolume {
 
     /// The connected members.
     pub fn up(&self) -> BrickSet {
-        match self {
-            Self::Replicated(set) => set.up(),
-            Self::Dispersed(it) => it.set.connection().map_or(BrickSet::NONE, |_| WHOLE),
-        }
+        with_set!(self, |set| set.up())
     }
 
     pub fn snapshot_connections(&self) -> ConnectionSnapshot {
-        match self {
-            Self::Replicated(set) => set.snapshot_connections(),
-            Self::Dispersed(it) => it.snapshot(),
-        }
+        with_set!(self, |set| set.snapshot_connections())
     }
 
     pub fn has_quorum(&self, members: BrickSet) -> bool {
@@ -165,10 +161,7 @@ impl Subvolume {
 
     /// Whether a POSIX lock may be taken again on a reconnected member, given the `holders` that never lost it.
     pub fn may_retake_locks(&self, holders: BrickSet) -> bool {
-        match self {
-            Self::Replicated(set) => set.may_retake_locks(holders),
-            Self::Dispersed(it) => !it.has_strict_locks || !holders.is_empty(),
-        }
+        with_set!(self, |set| set.may_retake_locks(holders))
     }
 
     /// Whether no connected member lacks leases.
@@ -197,18 +190,6 @@ impl Subvolume {
         self.disperse_set().is_some()
     }
 
-    /// Whether READDIR is enough for a listing. A disperse set needs the attributes to find damaged entries.
-    pub const fn can_list_bare(&self) -> bool {
-        self.replicas().is_some()
-    }
-
-    /// Tells a disperse set, which takes its own locks, which directory a request removes.
-    pub fn name_removed_directory(&self, xdata: &mut Dict<'_>, gfid: Gfid) {
-        if self.disperse_set().is_some() {
-            xdata.push(REMOVED_DIRECTORY.as_bytes(), Value::Gfid(gfid));
-        }
-    }
-
     /// The subvolume's quota usage, given that of one brick.
     pub fn whole_usage(&self, usage: Usage) -> Usage {
         self.disperse_set().map_or(usage, |set| set.whole_usage(usage))
@@ -217,7 +198,7 @@ impl Subvolume {
     /// Wraps the bricks' `paths` as the translator does in `trusted.glusterfs.pathinfo`.
     pub fn pathinfo(&self, paths: String) -> String {
         match self {
-            Self::Dispersed(it) => format!("(<EC:{}> {paths})", it.name),
+            Self::Dispersed(set) => format!("(<EC:{}> {paths})", set.name),
             Self::Replicated(_) if self.is_single_brick() => paths,
             Self::Replicated(set) => format!("(<REPLICATE:{}> {paths})", set.name),
         }

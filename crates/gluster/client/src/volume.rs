@@ -49,7 +49,7 @@ mod xattrs;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use gluster_format::fop::{ANONYMOUS_FD, LockKind};
+use gluster_format::fop::ANONYMOUS_FD;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
 use gluster_format::{Gfid, ROOT};
@@ -60,8 +60,8 @@ use crate::dht_options::DhtOptions;
 use crate::errno::ensure;
 use crate::inode::{Fds, Inode, InodeTable};
 use crate::layout::Layout;
-use crate::lock_ranges::METADATA_START;
-use crate::replicate::{Loc, Lock, LookupResult, Replicate, Transaction, TransactionType};
+use crate::operation::{Loc, LookupResult};
+use crate::replicate::Replicate;
 use crate::subvolume::Subvolume;
 use crate::{Errno, Graph, Result, TranslatorState, Transport};
 use disk_usage::Space;
@@ -80,11 +80,9 @@ pub(crate) use orphans::Presence;
 pub use quota::DirectoryQuota;
 pub use quota_crawl::QuotaCrawl;
 pub(crate) use read::DataTarget;
-pub use read::ReadBytes;
 pub(crate) use retries::Retries;
 pub use split_brain::{FileName, SplitBrainAdmin};
-pub use write::Allocation;
-pub(crate) use write::{ChangeOptions, DataChange};
+pub(crate) use write::ChangeOptions;
 pub use write_delegations::WriteDelegations;
 
 /// The `MDATA_*` bit that makes an operation update the inode's ctime. `MTIME` and `ATIME` are its siblings.
@@ -281,30 +279,6 @@ impl Volume {
 
     async fn lookup_on_all(&self, caller: &Caller<'_>, place: Loc<'_>) -> Vec<Result<LookupResult>> {
         join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(caller, place))).await
-    }
-
-    /// With `open`, the lock is taken through those descriptors.
-    fn metadata_transaction(&self, at: usize, gfid: Gfid, open: Option<&Fds>) -> Transaction<'_> {
-        let domain = self.subvolumes[at].name();
-        Transaction {
-            kind: TransactionType::Metadata,
-            locks: vec![match open {
-                Some(fds) => Lock::Open { domain, gfid, start: METADATA_START, fds: fds.clone() },
-                None => Lock::Inode { domain, gfid, range: (METADATA_START, 0), kind: LockKind::Write },
-            }],
-            targets: vec![(gfid, &[])],
-            creates: None,
-        }
-    }
-
-    fn entry_transaction<'a>(&'a self, at: usize, parent: Gfid, name: &'a [u8]) -> Transaction<'a> {
-        let domain = self.subvolumes[at].name();
-        Transaction {
-            kind: TransactionType::Entry,
-            locks: vec![Lock::Entry { domain, directory: parent, name }],
-            targets: vec![(parent, name)],
-            creates: None,
-        }
     }
 
     /// The state of DHT and of each subvolume, for a statedump.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures_channel::oneshot::Receiver;
 use futures_util::future::BoxFuture;
 use gluster_format::dict::Value;
-use gluster_format::fop::{FXattrOp, Reply, Request, Write, XattrOp};
+use gluster_format::fop::{FXattrOp, Request, Write, XattrOp};
 use gluster_format::lease::NO_FACTS_KEY;
 use gluster_format::rpc::Caller;
 use gluster_format::xdr::Xdr;
@@ -16,11 +16,6 @@ use crate::{Errno, Payload, RawReply, Result};
 
 /// Errors that a sound brick gives for an inode that exists.
 const REFUSALS: [Errno; 4] = [Errno::NODATA, Errno::EXIST, Errno::PERM, Errno::ACCES];
-
-/// A successful reply without xdata.
-pub fn success<'a, B: Xdr<'a> + Default>(body: B) -> RawReply {
-    RawReply::encode(&Reply { body, ..Reply::default() })
-}
 
 /// Groups bricks by equal keys, the largest group first. Groups of one size keep the order of their first
 /// bricks.
@@ -99,12 +94,6 @@ impl Answers {
     /// The bricks that succeeded, if they are at least `needed`.
     pub fn require(&self, needed: usize) -> Result<BrickSet> {
         Some(self.succeeded()).filter(|bricks| bricks.len() >= needed).ok_or_else(|| self.error(needed))
-    }
-
-    /// The answer of the first brick that succeeded, if at least `needed` have.
-    pub fn take_success(self, needed: usize) -> Result<RawReply> {
-        let succeeded = self.require(needed)?;
-        self.take(succeeded)
     }
 
     /// Groups the bricks that replied by their error or by the `key` of their reply.

@@ -14,7 +14,7 @@ use super::answers::Answers;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
-use crate::lock_request::LockStep;
+use crate::lock::LockStep;
 use crate::{Errno, Result};
 
 /// Bounds a wait that is out of the lock order, and could therefore be part of a cycle.
@@ -81,6 +81,12 @@ impl BrickLock {
 }
 
 impl DisperseSet {
+    /// Root's credentials with this `pid`, and a lock owner that has not been used.
+    pub(super) fn new_owner(&self, pid: i32) -> Caller<'static> {
+        let lock_owner = self.transport.new_lock_owner().to_be_bytes().to_vec().into();
+        Caller { pid, lock_owner, ..Caller::default() }
+    }
+
     /// Locks a whole inode in `domain`, for a new owner with this `pid`.
     pub(super) async fn lock_inode(
         &self,
@@ -90,8 +96,7 @@ impl DisperseSet {
         kind: LockKind,
         waits: bool,
     ) -> Result<BrickLock> {
-        let lock_owner = self.transport.new_lock_owner().to_be_bytes().to_vec().into();
-        let owner = Caller { pid, lock_owner, ..Caller::default() };
+        let owner = self.new_owner(pid);
         let id = LockId { gfid, domain: domain.into(), scope: Scope::Bytes(0, 0), owner };
         self.lock_bricks(id, kind, waits).await
     }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gluster_format::Gfid;
-use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Create, Created, Reply, Request};
+use gluster_format::dict::Dict;
+use gluster_format::fop::{Created, Reply, Request};
+use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::O_RDONLY;
 use gluster_format::rpc::Caller;
 
@@ -19,19 +20,12 @@ use super::transaction::{Change, Transaction};
 use super::{DisperseSet, fragment};
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
-use crate::errno::optional;
+use crate::errno::{ensure, optional};
+use crate::healer_client::rename_request;
 use crate::inode::{FILE, kind};
 use crate::keys::ONLY_LINK_FILE;
+use crate::operation::{CreatedFile, Loc, MadeInode, NewEntry, NewFile, NewInode, Removal};
 use crate::{Errno, RawReply, Result};
-
-/// The xdata key with the gfid of the directory that an RMDIR or RENAME removes. It is not sent to the bricks.
-pub const REMOVED_DIRECTORY: &str = "removed-directory";
-
-fn take_removed_directory(xdata: &mut Dict<'_>) -> Option<Gfid> {
-    let &Value::Gfid(gfid) = xdata.get(REMOVED_DIRECTORY)? else { return None };
-    xdata.pairs.retain(|(key, _)| **key != *REMOVED_DIRECTORY.as_bytes());
-    Some(gfid)
-}
 
 /// The locks for a change of entries.
 #[derive(Default)]
@@ -45,12 +39,24 @@ fn gfid_in(reply: &RawReply) -> Result<Gfid> {
     attributes_in(reply).map(|attributes| attributes.gfid)
 }
 
+/// A removal's reply names no inode, so the bricks have to agree only on its status.
+fn no_gfid(_: &RawReply) -> Result<Gfid> {
+    Ok(Gfid::default())
+}
+
 /// The outcome of a change of entries on the bricks.
 struct Outcome {
     answers: Answers,
     /// The bricks whose answer counts.
     agreed: Result<BrickSet>,
     connected: ConnectionSnapshot,
+}
+
+impl Outcome {
+    /// The reply of a brick whose answer counts.
+    fn into_reply(self) -> Result<RawReply> {
+        self.answers.take(self.agreed?)
+    }
 }
 
 impl DisperseSet {
@@ -73,7 +79,7 @@ impl DisperseSet {
         request: &Request<'_>,
         key: fn(&RawReply) -> Result<Gfid>,
     ) -> Result<Outcome> {
-        let connection = self.connection();
+        let connection = self.require_connection()?;
         let parents: Vec<Gfid> = names.iter().map(|(parent, _)| *parent).collect();
         let mut joined = self.join_directories(&parents, removed).await?;
         if joined.parents.iter().any(|transaction| transaction.found().is_dirty(DATA)) {
@@ -88,7 +94,7 @@ impl DisperseSet {
             joined = Box::pin(self.prepare_removal(joined, &parents, names[0])).await?;
         }
         // DHT's locks on the names have ended with the connection.
-        if matches!(request, Request::Rename(_)) && self.connection() != connection {
+        if matches!(request, Request::Rename(_)) && self.connection() != Some(connection) {
             return Err(Errno::NOTCONN);
         }
         let transactions: Vec<&Transaction> = joined.parents.iter().map(|joined| &**joined).collect();
@@ -143,76 +149,115 @@ impl DisperseSet {
         Ok(joined)
     }
 
-    /// Puts the file's size into a reply for a name that may be new for an old file.
-    async fn with_size(self: &Arc<Self>, reply: RawReply) -> Result<RawReply> {
-        let attributes = attributes_in(&reply)?;
+    /// Converts a brick's attributes for a name that may be new for an old file.
+    async fn with_size(self: &Arc<Self>, attributes: Iatt) -> Iatt {
         if kind(attributes.mode) != FILE || attributes.size == 0 {
-            return Ok(reply);
+            return attributes;
         }
-        let described = self.stat(&Caller::default(), attributes.gfid, &Dict::ABSENT).await;
+        let described = self.describe_gfid(&Caller::default(), attributes.gfid, Dict::ABSENT).await;
         // The name exists whatever has happened to the file since.
         let rounded = attributes.size.saturating_mul(self.data_bricks() as u64);
-        let size = described.and_then(|it| attributes_in(&it)).map_or(rounded, |it| it.size);
-        self.present_inode(&reply, size)
+        self.file_attributes(attributes, described.map_or(rounded, |it| it.attributes.size))
     }
 
-    /// MKNOD, MKDIR, SYMLINK, LINK, RENAME, UNLINK and RMDIR.
-    pub(super) async fn change_entries(
+    pub async fn make_inode(
         self: &Arc<Self>,
         caller: &Caller<'_>,
-        original: &Request<'_>,
-    ) -> Result<RawReply> {
-        let mut request = original.clone();
-        let mut removed: Option<Gfid> = None;
-        match &mut request {
+        entry: &NewEntry<'_>,
+        inode: NewInode<'_>,
+    ) -> Result<MadeInode> {
+        let mut entry = entry.clone();
+        match inode {
             // mknod(2) takes type 0 for a regular file.
-            Request::MkNod(it) => {
-                self.add_initial_state(&mut it.xdata, matches!(kind(it.mode), 0 | FILE), [0; 2])
+            NewInode::Node { .. } | NewInode::Directory { .. } => {
+                self.add_initial_state(&mut entry.xdata, matches!(inode.kind(), 0 | FILE), [0; 2]);
             }
-            Request::MkDir(it) => self.add_initial_state(&mut it.xdata, false, [0; 2]),
-            Request::RmDir(it) => removed = take_removed_directory(&mut it.xdata),
-            Request::Rename(it) => removed = take_removed_directory(&mut it.xdata),
-            _ => {}
+            NewInode::SymbolicLink { .. } => {}
+            NewInode::FurtherName { .. } => {
+                return Ok(MadeInode { attributes: self.link(caller, &entry).await?, good: BrickSet::NONE });
+            }
         }
-        let names: Vec<(Gfid, &[u8])> = match original {
-            Request::MkNod(it) => vec![(it.parent, &it.name)],
-            Request::MkDir(it) => vec![(it.parent, &it.name)],
-            Request::SymLink(it) => vec![(it.parent, &it.name)],
-            Request::Link(it) => vec![(it.new_parent, &it.new_name)],
-            Request::Rename(it) => vec![(it.new_parent, &it.new_name), (it.old_parent, &it.old_name)],
-            Request::Unlink(it) => vec![(it.parent, &it.name)],
-            Request::RmDir(it) => vec![(it.parent, &it.name)],
-            _ => return Err(Errno::INVAL),
-        };
-        if let Request::Unlink(it) = original
-            && it.xdata.contains(ONLY_LINK_FILE)
-        {
-            Box::pin(self.agree_on_mode(it.parent, &it.name)).await?;
-        }
-        let is_removal = matches!(original, Request::Unlink(_) | Request::RmDir(_));
-        let key: fn(&RawReply) -> Result<Gfid> = if is_removal { |_| Ok(Gfid::default()) } else { gfid_in };
-        let Outcome { answers, agreed, .. } =
-            self.change_names(caller, &names, removed, &request, key).await?;
-        let reply = answers.take(agreed?)?;
-        let Request::Link(link) = original else { return Ok(reply) };
-        if agreed? != self.all() {
-            Box::pin(self.spread_link(link, agreed?)).await?;
-        }
-        self.with_size(reply).await
+        let names = [(entry.parent, entry.name)];
+        let outcome = self.change_names(caller, &names, None, &inode.request(&entry), gfid_in).await?;
+        Ok(MadeInode { attributes: attributes_in(&outcome.into_reply()?)?, good: BrickSet::NONE })
     }
 
-    pub(super) async fn create(
+    pub async fn link(self: &Arc<Self>, caller: &Caller<'_>, entry: &NewEntry<'_>) -> Result<Iatt> {
+        let names = [(entry.parent, entry.name)];
+        let outcome = self.change_names(caller, &names, None, &entry.link_request(), gfid_in).await?;
+        let linked = outcome.agreed?;
+        let attributes = attributes_in(&outcome.into_reply()?)?;
+        if linked != self.all() {
+            Box::pin(self.spread_link(entry, linked)).await?;
+        }
+        Ok(self.with_size(attributes).await)
+    }
+
+    pub async fn unlink(self: &Arc<Self>, caller: &Caller<'_>, removal: &Removal<'_>) -> Result<()> {
+        self.require_connection()?;
+        if removal.xdata.contains(ONLY_LINK_FILE) {
+            Box::pin(self.agree_on_mode(removal.parent, removal.name)).await?;
+        }
+        let names = [(removal.parent, removal.name)];
+        self.change_names(caller, &names, None, &removal.unlink_request(), no_gfid)
+            .await?
+            .into_reply()
+            .map(drop)
+    }
+
+    pub async fn rmdir(
         self: &Arc<Self>,
         caller: &Caller<'_>,
-        create: &Create<'_>,
-    ) -> Result<RawReply> {
-        let connection = self.connection();
-        let mut request = Create { flags: brick_flags(create.flags), ..create.clone() };
-        self.add_initial_state(&mut request.xdata, true, [0; 2]);
-        let names = [(create.parent, &*create.name)];
-        let request = Request::Create(request);
+        removal: &Removal<'_>,
+        directory: Gfid,
+        is_recursive: bool,
+    ) -> Result<()> {
+        let names = [(removal.parent, removal.name)];
+        let request = removal.rmdir_request(is_recursive);
+        self.change_names(caller, &names, Some(directory), &request, no_gfid).await?.into_reply().map(drop)
+    }
+
+    /// Removes a directory that the bricks have empty and without a gfid.
+    pub async fn remove_half_made_directory(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        parent: Gfid,
+        name: &[u8],
+    ) {
+        if matches!(self.lookup(caller, Loc::Name(parent, name)).await, Err(Errno::NODATA)) {
+            let request = Removal::new((parent, name), Dict::default()).rmdir_request(false);
+            // A directory with contents was put on the bricks by hand. It stays, and gets a gfid.
+            let _ = self.change_names(caller, &[(parent, name)], None, &request, no_gfid).await;
+        }
+    }
+
+    pub async fn rename(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        [old, new]: [(Gfid, &[u8]); 2],
+        replaced_directory: Option<Gfid>,
+        is_allowed: &(dyn Fn() -> bool + Sync),
+    ) -> Result<()> {
+        ensure(is_allowed(), Errno::NOTCONN)?;
+        let request = rename_request(old, new);
+        self.change_names(caller, &[new, old], replaced_directory, &request, gfid_in)
+            .await?
+            .into_reply()
+            .map(drop)
+    }
+
+    pub async fn create(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        entry: &NewEntry<'_>,
+        file: NewFile,
+    ) -> Result<CreatedFile> {
+        let set_connection = self.snapshot_connections();
+        let mut entry = entry.clone();
+        self.add_initial_state(&mut entry.xdata, true, [0; 2]);
+        let request = NewFile { flags: brick_flags(file.flags), ..file }.request(&entry);
         let Outcome { answers, agreed, connected } =
-            self.change_names(caller, &names, None, &request, gfid_in).await?;
+            self.change_names(caller, &[(entry.parent, entry.name)], None, &request, gfid_in).await?;
         let mut opened: Vec<(usize, Reply<'_, Created>)> = answers.decoded();
         // The descriptors of the bricks that disagree are closed at once.
         let is_agreed = |brick: usize| agreed.is_ok_and(|it| it.contains(brick));
@@ -220,15 +265,15 @@ impl DisperseSet {
             let fds = [(brick, body.fd as i64)];
             drop(self.new_file((body.attributes.gfid, caller, O_RDONLY), &connected, fds));
         }
-        let Some((_, mut reply)) = opened.first().cloned() else { return answers.take(agreed?) };
-        let gfid = reply.body.attributes.gfid;
+        let Some((_, first)) = opened.first() else { return answers.take(agreed?).and(Err(Errno::IO)) };
+        let attributes = first.body.attributes.clone();
         let fds = opened.iter().map(|(brick, reply)| (*brick, reply.body.fd as i64));
-        let file = self.new_file((gfid, caller, create.flags), &connected, fds);
-        let fd = self.register_file(file, connection)?;
-        if reply.body.attributes.size != 0 {
-            self.truncate_if_asked(caller, gfid, fd, create.flags).await?;
+        let open = self.new_file((attributes.gfid, caller, file.flags), &connected, fds);
+        let fd = self.register_file(open, set_connection.connections[0])?;
+        if attributes.size != 0 {
+            self.truncate_if_asked(caller, attributes.gfid, fd, file.flags).await?;
         }
-        reply.body.fd = fd as u64;
-        self.with_size(RawReply::encode(&reply)).await
+        let inode = MadeInode { attributes: self.with_size(attributes).await, good: BrickSet::NONE };
+        Ok(CreatedFile { inode, fds: vec![fd], connected: set_connection })
     }
 }

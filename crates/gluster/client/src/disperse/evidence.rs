@@ -20,8 +20,8 @@ use super::sink_entries::is_parked;
 use super::transaction::Transaction;
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::healer_client::Dentry;
 use crate::inode::{DIRECTORY, kind};
+use crate::locator::Dentry;
 use crate::name_decision::{Candidate, Dispute, Life, NAMES_MAX, Place, Standing};
 
 /// Each brick's entry under one name. ENOENT means that it has none, and ENODATA that it has one without a gfid.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use gluster_format::Gfid;
 use gluster_format::brick::{GFID2PATH, parse_gfid2path};
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Attributes, Link, Lookup, Reply, Request};
+use gluster_format::fop::{Attributes, Lookup, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -18,8 +18,9 @@ use super::fragment::DATA;
 use super::names::HealedName;
 use super::transaction::Transaction;
 use crate::brick_set::BrickSet;
-use crate::healer_client::Dentry;
 use crate::inode::{DIRECTORY, kind};
+use crate::locator::Dentry;
+use crate::operation::NewEntry;
 use crate::{Errno, Result};
 
 /// A file that has only one name on some bricks, and more on others.
@@ -111,9 +112,13 @@ impl DisperseSet {
 
     /// Gives a new hard link to the bricks that are stale for its directory, since upstream's client removes the
     /// file's old name without regard to them. Fails if too few fragments would be left then.
-    pub(super) async fn spread_link(self: &Arc<Self>, link: &Link<'_>, mut linked: BrickSet) -> Result<()> {
+    pub(super) async fn spread_link(
+        self: &Arc<Self>,
+        link: &NewEntry<'_>,
+        mut linked: BrickSet,
+    ) -> Result<()> {
         if !self.snapshot().still_connected().difference(linked).is_empty() {
-            linked = self.heal_link(link.new_parent, &link.new_name).await.map_or(linked, |it| it.settled);
+            linked = self.heal_link(link.parent, link.name).await.map_or(linked, |it| it.settled);
         }
         self.require_fragments_on(link.gfid, linked).await
     }

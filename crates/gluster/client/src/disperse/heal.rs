@@ -31,8 +31,9 @@ use super::version;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::heal_progress::HealOutcome;
-use crate::healer_client::{Dentry, HEALER_PID, healer_caller};
+use crate::healer_client::{HEALER_PID, healer_caller};
 use crate::inode::{DIRECTORY, FILE};
+use crate::locator::Dentry;
 use crate::{Errno, Result};
 
 /// The most directories that a healer creates on a sink for one inode, which is what `PATH_MAX` allows.

@@ -10,11 +10,10 @@ use gluster_format::fop::{
     EntryPlus, Fsync, Listing, Lookup, OpenDir, OpenedFd, ReadDir, Release, Reply, Request,
 };
 use gluster_format::rpc::Caller;
-use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
 
 use super::DisperseSet;
-use super::answers::{Answers, success};
+use super::answers::Answers;
 use super::claims::ATTRIBUTES;
 use super::eager_lock::Access;
 use super::fragment::{self, DATA, SIZE};
@@ -22,8 +21,10 @@ use super::health::Health;
 use super::transaction::Change;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::errno::ensure;
 use crate::inode::{FILE, kind};
-use crate::{Errno, RawReply, Result};
+use crate::operation::{ListedEntry, READDIR_BYTES, listing_xdata};
+use crate::{Errno, Inode, Result};
 
 /// The xdata key by which LOOKUP tells whether a brick's index has entries.
 const HAS_PENDING: &str = "link-count";
@@ -31,13 +32,12 @@ const HAS_PENDING: &str = "link-count";
 /// The most names that a listing remembers. A longer one fails with EIO if its brick disconnects.
 const NAMES_MAX: usize = 1 << 20;
 
-/// The directories that DHT has open, by descriptor. DHT reads each from start to end, one request at a time.
-#[derive(Default)]
-pub struct OpenDirectories(Mutex<BTreeMap<i64, OpenDirectory>>);
-
-#[derive(Default)]
-struct OpenDirectory {
+/// A directory that DHT reads from start to end.
+#[derive(Debug, Default)]
+pub(crate) struct OpenDirectory {
     gfid: Gfid,
+    /// The set's connection on which the listing began.
+    connection: u32,
     /// `None` before the first read.
     source: Option<Source>,
     /// The hashes of the names returned so far.
@@ -48,6 +48,7 @@ struct OpenDirectory {
     finished: BrickSet,
 }
 
+#[derive(Debug)]
 struct Source {
     brick: BrickSet,
     connected: ConnectionSnapshot,
@@ -61,22 +62,25 @@ struct Source {
 
 impl DisperseSet {
     /// No brick is called until the first read, which also checks the caller's permission.
-    pub(super) fn open_directory(&self, gfid: Gfid) -> RawReply {
-        let fd = self.new_fd();
-        let directory = OpenDirectory { gfid, ..OpenDirectory::default() };
-        self.directories.0.lock().insert(fd, directory);
-        success(OpenedFd { fd })
+    pub fn open_directory(&self, directory: &Inode) -> Result<OpenDirectory> {
+        Ok(OpenDirectory {
+            gfid: directory.gfid,
+            connection: self.require_connection()?,
+            ..OpenDirectory::default()
+        })
     }
 
-    pub(super) fn release_directory(&self, fd: i64) -> Result<RawReply> {
-        let directory = self.directories.0.lock().remove(&fd).ok_or(Errno::BADF)?;
-        if let Some(source) = directory.source {
-            self.close_directory(directory.gfid, &source.connected, source.brick, source.fd);
+    pub fn close_directory(&self, mut directory: OpenDirectory) {
+        self.close_source(&mut directory);
+    }
+
+    fn close_source(&self, directory: &mut OpenDirectory) {
+        if let Some(source) = directory.source.take() {
+            self.release_directory(directory.gfid, &source.connected, source.brick, source.fd);
         }
-        Ok(success(()))
     }
 
-    fn close_directory(&self, gfid: Gfid, connected: &ConnectionSnapshot, brick: BrickSet, fd: i64) {
+    fn release_directory(&self, gfid: Gfid, connected: &ConnectionSnapshot, brick: BrickSet, fd: i64) {
         let request = |_| Request::ReleaseDir(Release { gfid, fd, ..Release::default() });
         drop(self.send(connected, brick, &Caller::default(), request));
     }
@@ -116,28 +120,28 @@ impl DisperseSet {
         Err(Errno::NOTCONN)
     }
 
-    pub(super) async fn read_directory(
+    /// The entries always have attributes, from which the set finds the damaged ones.
+    pub async fn read_directory(
         self: &Arc<Self>,
         caller: &Caller<'_>,
-        read: &ReadDir<'_>,
-    ) -> Result<RawReply> {
-        let mut directory = self.directories.0.lock().remove(&read.fd).ok_or(Errno::BADF)?;
-        let outcome = self.next_page(caller, read, &mut directory).await;
-        self.directories.0.lock().insert(read.fd, directory);
-        if outcome.is_err() {
+        directory: &mut OpenDirectory,
+    ) -> Result<Vec<ListedEntry>> {
+        ensure(self.connection() == Some(directory.connection), Errno::NOTCONN)?;
+        let page = self.next_page(caller, directory).await;
+        if page.is_err() {
             // A listing cannot continue after an error.
-            self.release_directory(read.fd)?;
+            self.close_source(directory);
         }
-        outcome
+        page
     }
 
     async fn next_page(
         self: &Arc<Self>,
         caller: &Caller<'_>,
-        read: &ReadDir<'_>,
         directory: &mut OpenDirectory,
-    ) -> Result<RawReply> {
-        let mut xdata = read.xdata.clone();
+    ) -> Result<Vec<ListedEntry>> {
+        let gfid = directory.gfid;
+        let mut xdata = listing_xdata(self.requested_xattrs);
         xdata.set(SIZE.as_bytes(), Value::Uint(0));
         loop {
             let source = match &mut directory.source {
@@ -147,7 +151,9 @@ impl DisperseSet {
             };
             let fd = source.fd;
             let offset = source.offset;
-            let request = |_| Request::ReadDirP(ReadDir { fd, offset, xdata: xdata.clone(), ..*read });
+            let request = |_| {
+                Request::ReadDirP(ReadDir { gfid, fd, offset, size: READDIR_BYTES, xdata: xdata.clone() })
+            };
             let answers = self.send(&source.connected, source.brick, caller, request);
             let page = match answers.await.take(source.brick) {
                 Err(Errno::NOTCONN) if directory.returned.len() < NAMES_MAX => {
@@ -157,30 +163,30 @@ impl DisperseSet {
                 }
                 page => page?,
             };
-            let (mut reply, _): (Reply<'_, Listing<EntryPlus<'_>>>, &[u8]) = page.decode()?;
-            let Some(last) = reply.body.0.last() else {
+            let Listing(mut entries) = page.body::<Listing<EntryPlus<'_>>>()?;
+            let Some(last) = entries.last() else {
                 if !source.may_lack_name || directory.returned.len() >= NAMES_MAX {
-                    return Ok(RawReply::encode(&reply));
+                    return Ok(Vec::new());
                 }
-                self.close_directory(directory.gfid, &source.connected, source.brick, source.fd);
                 directory.finished = source.brick;
-                directory.source = None;
+                self.close_source(directory);
                 directory.is_repeating = true;
                 continue;
             };
             source.offset = last.offset;
-            reply.body.0.retain(|entry| {
+            entries.retain(|entry| {
                 let mut hasher = DefaultHasher::new();
                 hasher.write(&entry.name);
                 let is_repeated = directory.is_repeating && directory.returned.contains(&hasher.finish());
                 directory.returned.extend((directory.returned.len() < NAMES_MAX).then(|| hasher.finish()));
                 !is_repeated
             });
-            for entry in &mut reply.body.0 {
+            for entry in &mut entries {
                 self.present_entry(entry, source.is_current);
             }
-            if !reply.body.0.is_empty() {
-                return Ok(RawReply::encode(&reply));
+            if !entries.is_empty() {
+                let listed = |entry| ListedEntry::new(entry, 0, self.requested_xattrs);
+                return Ok(entries.into_iter().map(listed).collect());
             }
         }
     }
@@ -211,11 +217,13 @@ impl DisperseSet {
         let fds: BTreeMap<usize, i64> = opened.decoded().into_iter().map(fd_of).collect();
         let flush = |brick: usize| Request::FsyncDir(Fsync { gfid, fd: fds[&brick], ..Fsync::default() });
         let answers = self.send(connected, fds.keys().copied().collect(), caller, flush).await;
-        fds.iter().for_each(|(brick, fd)| self.close_directory(gfid, connected, BrickSet::one(*brick), *fd));
+        fds.iter()
+            .for_each(|(brick, fd)| self.release_directory(gfid, connected, BrickSet::one(*brick), *fd));
         answers
     }
 
-    pub(super) async fn sync_directory(self: &Arc<Self>, gfid: Gfid) -> Result<RawReply> {
+    pub(super) async fn sync_entries(self: &Arc<Self>, gfid: Gfid) -> Result<()> {
+        self.require_connection()?;
         let transaction = self.join(gfid, ATTRIBUTES, Access::Sync).await?;
         let good = transaction.require_readable().await?;
         let answers = self.flush_directory(transaction.connected(), gfid, good).await;
@@ -224,6 +232,6 @@ impl DisperseSet {
         if done != self.all() {
             transaction.confirm(Change::Data, done).await?;
         }
-        Ok(success(()))
+        Ok(())
     }
 }

@@ -6,22 +6,24 @@
 use std::sync::Arc;
 
 use gluster_format::Gfid;
-use gluster_format::dict::Dict;
+use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{Attributes, Lookup, Reply, Request, Stat};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::shard::FILE_SIZE;
-use gluster_format::xdr::Xdr;
 
-use super::DisperseSet;
 use super::answers::{Answers, groups};
 use super::fragment::{DATA, Fragment, PREFIX};
 use super::health::Health;
 use super::metadata::{Metadata, shared_xattrs};
+use super::{DisperseSet, WHOLE};
 use super::{fragment, version};
 use crate::brick_set::BrickSet;
-use crate::inode::{DIRECTORY, FILE, kind};
-use crate::{Errno, RawReply, Result};
+use crate::healer_client::healer_caller;
+use crate::inode::{DIRECTORY, FILE, Fds, Readable, ReadableEpoch, RequestedXattrs, kind};
+use crate::locator::Tree;
+use crate::operation::{Aspect, Description, Loc, LookupResult};
+use crate::{Errno, Inode, RawReply, Result};
 
 /// How often a name is looked up while its inode keeps being replaced.
 const LOOKUPS_MAX: usize = 16;
@@ -46,30 +48,75 @@ fn sharded_sizes_differ(answers: &Answers) -> bool {
 }
 
 impl DisperseSet {
-    pub(super) async fn lookup(
+    pub async fn lookup(self: &Arc<Self>, caller: &Caller<'_>, place: Loc<'_>) -> Result<LookupResult> {
+        Ok(self.lookup_result(&self.describe(caller, place, self.lookup_xdata()).await?))
+    }
+
+    /// The set reaches an unlinked file through any of its open files.
+    pub async fn lookup_open(self: &Arc<Self>, gfid: Gfid, _: &Fds) -> Result<LookupResult> {
+        Ok(self.lookup_result(&self.describe_gfid(&Caller::default(), gfid, self.lookup_xdata()).await?))
+    }
+
+    pub async fn stat(
         self: &Arc<Self>,
         caller: &Caller<'_>,
-        lookup: &Lookup<'_>,
-    ) -> Result<RawReply> {
-        let mut lookup = lookup.clone();
-        fragment::request_state(&mut lookup.xdata, &self.name);
-        let request = Request::Lookup(lookup.clone());
-        if lookup.name.is_empty() {
-            let answers = self.ask_all(caller, lookup.gfid, &request).await;
-            return self.describe_inode(caller, lookup.gfid, request, answers).await;
+        inode: &Inode,
+        _: Option<&Fds>,
+        _: Aspect,
+    ) -> Result<(usize, Iatt)> {
+        let described = self.until_steady(|| self.describe_gfid(caller, inode.gfid, Dict::default())).await?;
+        Ok((0, described.attributes))
+    }
+
+    /// A disperse set has no split-brains, so this only finds out whether the inode has been removed.
+    pub async fn stat_unreadable(self: &Arc<Self>, _: &Caller<'_>, gfid: Gfid) -> Result<Iatt> {
+        self.lookup(&Caller::default(), Loc::Inode(gfid)).await.and(Err(Errno::IO))
+    }
+
+    pub fn readable_after_create(&self, made: BrickSet) -> Readable {
+        Readable::new(made, made, ReadableEpoch::default())
+    }
+
+    fn lookup_xdata(&self) -> Dict<'static> {
+        LookupResult::xattrs(self.requested_xattrs).collect()
+    }
+
+    fn lookup_result(&self, Description { attributes, xattrs }: &Description) -> LookupResult {
+        let mut found = LookupResult::new(attributes, xattrs, self.readable_after_create(WHOLE));
+        if !self.requested_xattrs.is_empty() && kind(attributes.mode) == FILE {
+            found.requested = RequestedXattrs::new(self.requested_xattrs, [(0, xattrs)], true);
         }
+        found
+    }
+
+    /// Looks up a name or gfid, with the values that `xdata` asks for.
+    pub(super) async fn describe(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        place: Loc<'_>,
+        mut xdata: Dict<'_>,
+    ) -> Result<Description> {
+        self.require_connection()?;
+        fragment::request_state(&mut xdata, &self.name);
+        let request = place.request(xdata.clone());
+        let (parent, name) = match place {
+            Loc::Name(parent, name) => (parent, name),
+            Loc::Inode(gfid) => {
+                let answers = self.ask_all(caller, gfid, &request).await;
+                return self.describe_inode(caller, gfid, request, answers).await;
+            }
+        };
         for _ in 0..LOOKUPS_MAX {
-            let mut answers = self.ask_all(caller, lookup.gfid, &request).await;
+            let mut answers = self.ask_all(caller, Gfid::default(), &request).await;
             let gfid = match self.unanimous_name(&answers) {
                 Some(gfid) => gfid?,
                 None => {
                     answers = Answers::default();
-                    let settled = Box::pin(self.settle_name(lookup.parent, &lookup.name)).await?;
+                    let settled = Box::pin(self.settle_name(parent, name)).await?;
                     settled.inode.ok_or(Errno::NOENT)?
                 }
             };
-            let by_gfid = Lookup { gfid, xdata: lookup.xdata.clone(), ..Lookup::default() };
-            match self.describe_inode(caller, gfid, Request::Lookup(by_gfid), answers).await {
+            match self.describe_inode(caller, gfid, Loc::Inode(gfid).request(xdata.clone()), answers).await {
                 // The inode has gone meanwhile, and a rename may have given its name to another.
                 Err(Errno::STALE | Errno::NOENT) => {}
                 described => return described,
@@ -94,27 +141,28 @@ impl DisperseSet {
         }
     }
 
-    pub(super) async fn stat(
+    /// Like [`Self::describe`], with STAT, which also reaches an unlinked file through its descriptors.
+    pub(super) async fn describe_gfid(
         self: &Arc<Self>,
         caller: &Caller<'_>,
         gfid: Gfid,
-        xdata: &Dict<'_>,
-    ) -> Result<RawReply> {
-        let mut xdata = xdata.clone();
+        mut xdata: Dict<'_>,
+    ) -> Result<Description> {
+        self.require_connection()?;
         fragment::request_state(&mut xdata, &self.name);
         let request = Request::Stat(Stat { gfid, xdata });
         let answers = self.ask_all(caller, gfid, &request).await;
         self.describe_inode(caller, gfid, request, answers).await
     }
 
-    /// Builds the reply to a LOOKUP or STAT from the bricks' `answers`, or repeats it under a lock.
+    /// Describes an inode from the bricks' `answers` to a LOOKUP or STAT, or repeats the request under a lock.
     async fn describe_inode(
         self: &Arc<Self>,
         caller: &Caller<'_>,
         gfid: Gfid,
         request: Request<'_>,
         answers: Answers,
-    ) -> Result<RawReply> {
+    ) -> Result<Description> {
         let fragments = self.fragments(&answers);
         if let Some((brick, size)) = self.agreed_description(gfid, &answers, &fragments)? {
             let inode = Health::new(fragments, self.data_bricks());
@@ -124,7 +172,7 @@ impl DisperseSet {
                 let _ = self.request_heal(gfid, inode.good(), inode.kind() == DIRECTORY).await;
             }
             self.heal_if_stale(gfid, &inode);
-            return self.present_inode(&answers.take(BrickSet::one(brick))?, size);
+            return self.present_inode(&answers.take(BrickSet::one(brick))?, size, None);
         }
         let (reply, size) = Box::pin(self.ask_good(caller, gfid, &request, metadata_in)).await?;
         // A file that has lost too many fragments keeps a size, so that reading it fails instead of ending.
@@ -139,7 +187,7 @@ impl DisperseSet {
         };
         let size = size.or_else(|| stored(&reply)).unwrap_or_default();
         let links = Health::new(fragments, self.data_bricks()).links(self.data_bricks());
-        self.present_inode_with(&reply, size, links)
+        self.present_inode(&reply, size, links)
     }
 
     /// The brick whose answer is current, and the file's size, if the answers show that without a lock.
@@ -172,21 +220,25 @@ impl DisperseSet {
         Ok(latest.map(|(brick, it)| (brick, it.size)))
     }
 
-    /// Rewrites a brick's reply that begins with an inode's attributes, given the size if it is a regular file.
-    pub(super) fn present_inode(&self, reply: &RawReply, size: u64) -> Result<RawReply> {
-        self.present_inode_with(reply, size, None)
+    /// Converts a brick's reply to a LOOKUP or STAT. `size` and `links` are those of a regular file.
+    fn present_inode(&self, reply: &RawReply, size: u64, links: Option<u32>) -> Result<Description> {
+        let Description { mut attributes, mut xattrs } = Description::decode(reply)?;
+        if kind(attributes.mode) == FILE {
+            attributes = self.file_attributes(attributes, size);
+            attributes.nlink = links.unwrap_or(attributes.nlink);
+        }
+        xattrs.pairs.retain(|(key, _)| !key.starts_with(PREFIX.as_bytes()));
+        Ok(Description { attributes, xattrs })
+    }
+}
+
+impl Tree for Arc<DisperseSet> {
+    async fn virtual_xattr(&self, gfid: Gfid, key: &str) -> Result<Vec<u8>> {
+        let values = self.agreed_xattrs(&healer_caller(), gfid, key.as_bytes()).await?;
+        values.get(key).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::IO)
     }
 
-    fn present_inode_with(&self, reply: &RawReply, size: u64, links: Option<u32>) -> Result<RawReply> {
-        let (mut head, rest): (Reply<'_, Attributes>, &[u8]) = reply.decode()?;
-        if kind(head.body.attributes.mode) == FILE {
-            head.body.attributes = self.file_attributes(head.body.attributes, size);
-            head.body.attributes.nlink = links.unwrap_or(head.body.attributes.nlink);
-        }
-        head.xdata.pairs.retain(|(key, _)| !key.starts_with(PREFIX.as_bytes()));
-        let mut record: Vec<u8> = Vec::with_capacity(reply.record.len());
-        head.write(&mut record);
-        record.extend_from_slice(rest);
-        Ok(RawReply { record, results: 0 })
+    async fn inode_named(&self, parent: Gfid, name: &[u8]) -> Result<Gfid> {
+        Ok(self.describe(&healer_caller(), Loc::Name(parent, name), Dict::default()).await?.attributes.gfid)
     }
 }

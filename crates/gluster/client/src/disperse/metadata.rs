@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{GetXattr, Reply, Request, SetAttr, Values};
+use gluster_format::fop::{self, GetXattr, PrePost, Reply, Request, SetAttr, Values};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::shard::FILE_SIZE;
@@ -13,22 +13,30 @@ use gluster_format::{Gfid, brick};
 use super::DisperseSet;
 use super::answers::groups;
 use super::claims::{ATTRIBUTES, EVERYTHING};
-use super::eager_lock::{Access, Joined};
+use super::eager_lock::Access;
 use super::fragment::{DATA, METADATA, PREFIX};
 use super::lookup::attributes_in;
 use super::target::Target;
 use super::transaction::Change;
 use super::transaction::Transaction;
 use crate::brick_set::BrickSet;
+use crate::detach::Detach;
 use crate::errno::ensure;
 use crate::healer_client::healer_caller;
 use crate::inode::{SYMBOLIC_LINK, kind};
-use crate::{Errno, RawReply, Result};
+use crate::operation::{
+    CounterUpdate, MetadataLock, MetadataTarget, XattrChange, protection_request, read_link_request,
+    xattrs_request,
+};
+use crate::{Errno, Inode, RawReply, Result};
 
 /// The masks of SETATTR for mode and owner, and for all three timestamps.
 const SET_OWNER: i32 = 0x2 | 0x4;
 const SET_MODE: i32 = 0x1;
 const SET_TIMES: i32 = 0x10 | 0x20 | 0x40;
+
+/// The XATTROP operation that replaces a value (`GF_XATTROP_GET_AND_SET`).
+const GET_AND_SET: u32 = 4;
 
 type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -74,6 +82,10 @@ pub fn xattrs_in(reply: &RawReply) -> Result<Xattrs> {
 
 /// Extracts the part of a reply on which the bricks have to agree.
 type VoteKey = fn(&RawReply) -> Result<Xattrs>;
+
+fn status_alone(_: &RawReply) -> Result<Xattrs> {
+    Ok(Xattrs::new())
+}
 
 impl DisperseSet {
     /// Sends a request to the good bricks under a lock, and returns the answer that most give, with the file's
@@ -136,75 +148,119 @@ impl DisperseSet {
         Ok(Box::pin(self.ask_good(caller, gfid, request, key)).await?.0)
     }
 
-    /// READLINK and ACCESS, whose replies can differ only in their status.
-    pub(super) async fn read_metadata(
+    pub async fn read_link(self: &Arc<Self>, caller: &Caller<'_>, inode: &Inode) -> Result<Vec<u8>> {
+        self.until_steady(|| self.agreed_target(caller, inode.gfid)).await
+    }
+
+    /// The target of a symbolic link never changes, so the bricks' replies can differ only in their status.
+    pub(super) async fn agreed_target(self: &Arc<Self>, caller: &Caller<'_>, gfid: Gfid) -> Result<Vec<u8>> {
+        self.require_connection()?;
+        let reply = self.ask_for_metadata(caller, gfid, &read_link_request(gfid), |_| Ok(())).await?;
+        Ok(reply.body::<fop::Target<'_>>()?.path.into_owned())
+    }
+
+    pub async fn xattrs(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        name: &[u8],
+    ) -> Result<Dict<'static>> {
+        self.until_steady(|| self.agreed_xattrs(caller, inode.gfid, name)).await
+    }
+
+    pub(super) async fn agreed_xattrs(
         self: &Arc<Self>,
         caller: &Caller<'_>,
         gfid: Gfid,
-        request: &Request<'_>,
-    ) -> Result<RawReply> {
-        self.ask_for_metadata(caller, gfid, request, |_| Ok(())).await
-    }
-
-    pub(super) async fn get_xattr(
-        self: &Arc<Self>,
-        caller: &Caller<'_>,
-        get: &GetXattr<'_>,
-    ) -> Result<RawReply> {
-        let request = Request::GetXattr(get.clone());
-        if !get.name.starts_with(b"glusterfs.") {
-            return self.ask_for_metadata(caller, get.gfid, &request, xattrs_in).await;
-        }
-        // A virtual xattr, such as a path, need not be the same on all bricks.
-        let answers = self.ask_all(caller, get.gfid, &request).await;
-        let text =
-            |reply: &RawReply| Ok(reply.body::<Values<'_>>()?.values.text(&get.name).map(<[u8]>::to_vec));
-        let commonest = answers.vote(text).first().ok_or(Errno::NOTCONN)?.1;
-        answers.take(commonest)
-    }
-
-    /// SETATTR, SETXATTR, REMOVEXATTR and XATTROP.
-    pub(super) async fn change_metadata(
-        self: &Arc<Self>,
-        caller: &Caller<'_>,
-        request: &Request<'_>,
-    ) -> Result<RawReply> {
-        let (gfid, key): (Gfid, VoteKey) = match request {
-            Request::SetAttr(set) => (set.gfid, |_| Ok(Xattrs::new())),
-            Request::FSetAttr(set) => (set.gfid, |_| Ok(Xattrs::new())),
-            Request::SetXattr(set) => (set.gfid, |_| Ok(Xattrs::new())),
-            Request::RemoveXattr(remove) => (remove.gfid, |_| Ok(Xattrs::new())),
-            Request::XattrOp(add) => (add.gfid, xattrs_in),
-            Request::FXattrOp(add) => (add.gfid, xattrs_in),
-            _ => return Err(Errno::INVAL),
+        name: &[u8],
+    ) -> Result<Dict<'static>> {
+        self.require_connection()?;
+        let request = xattrs_request(gfid, name);
+        let reply = if name.starts_with(b"glusterfs.") {
+            // A virtual xattr, such as a path, need not be the same on all bricks.
+            let answers = self.ask_all(caller, gfid, &request).await;
+            let text =
+                |reply: &RawReply| Ok(reply.body::<Values<'_>>()?.values.text(name).map(<[u8]>::to_vec));
+            let commonest = answers.vote(text).first().ok_or(Errno::NOTCONN)?.1;
+            answers.take(commonest)?
+        } else {
+            self.ask_for_metadata(caller, gfid, &request, xattrs_in).await?
         };
-        let transaction: Joined = self.join(gfid, ATTRIBUTES, Access::Write).await?;
+        Ok(reply.body::<Values<'_>>()?.values.detach())
+    }
+
+    pub async fn set_attributes(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        target: MetadataTarget<'_>,
+        attributes: &Iatt,
+        valid: i32,
+    ) -> Result<PrePost> {
+        let request = target.set_attributes_request(0, attributes, valid);
+        match self.change_metadata(caller, target, &request, status_alone).await? {
+            (reply, Some(size)) => self.sized_attributes(&reply, [size; 2]),
+            (reply, None) => reply.body(),
+        }
+    }
+
+    pub async fn change_xattrs(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        target: MetadataTarget<'_>,
+        change: &XattrChange<'_>,
+    ) -> Result<Option<Iatt>> {
+        let key = if matches!(change, XattrChange::Add { .. }) { xattrs_in } else { status_alone };
+        let (reply, size) = self.change_metadata(caller, target, &change.request(target.gfid), key).await?;
+        Ok(XattrChange::attributes_in(&reply).map(|attributes| match size {
+            Some(size) => self.file_attributes(attributes, size),
+            None => attributes,
+        }))
+    }
+
+    /// The bricks are sent the new value, even if the lookup has shown it already. The set hides the bricks that an
+    /// interrupted update has missed, and may settle on another value than it has shown, so a difference could overshoot.
+    pub async fn set_counters(
+        self: &Arc<Self>,
+        target: MetadataTarget<'_>,
+        update: CounterUpdate<'_>,
+    ) -> Result<Iatt> {
+        let value: Vec<u8> = update.new.iter().flat_map(|counter| counter.to_be_bytes()).collect();
+        let request = update.request(None, GET_AND_SET, &value);
+        let (reply, _) = self.change_metadata(&Caller::default(), target, &request, xattrs_in).await?;
+        update.attributes_after(&reply)
+    }
+
+    /// Tells upstream's rebalance process that a client writes to this destination of a migration.
+    pub async fn protect_writes(self: &Arc<Self>, gfid: Gfid) -> Result<()> {
+        let request = protection_request(gfid);
+        self.change_metadata(&Caller::default(), MetadataTarget::of(gfid), &request, status_alone)
+            .await
+            .map(drop)
+    }
+
+    /// Sends a SETATTR, SETXATTR, REMOVEXATTR or XATTROP in a transaction. Returns the reply of a brick that agrees with
+    /// the majority on the `key`, and the size of a regular file.
+    async fn change_metadata(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        target: MetadataTarget<'_>,
+        request: &Request<'_>,
+        key: VoteKey,
+    ) -> Result<(RawReply, Option<u64>)> {
+        self.require_connection()?;
+        if let MetadataLock::Caller(held) = target.lock {
+            ensure(!held.holders().is_empty(), Errno::NOTCONN)?;
+        }
+        let transaction = self.join(target.gfid, ATTRIBUTES, Access::Write).await?;
         transaction.require_readable().await?;
         if transaction.found().is_dirty(METADATA) {
             // A change on top of an interrupted one could have a different outcome on each brick.
             Box::pin(transaction.reconcile_metadata()).await?;
         }
-        let target: Target = self.target(gfid);
+        let target = self.target(target.gfid);
         let addressed = |brick: usize| target.address(self.numbers[brick], request.clone());
         let (answers, agreed) = self.apply(&[&transaction], Change::Metadata, caller, addressed, key).await;
-        let reply: RawReply = answers.take(agreed?)?;
-        let size: u64 = transaction.size();
-        if !transaction.found().is_file() {
-            return Ok(reply);
-        }
-        match request {
-            Request::SetAttr(_) | Request::FSetAttr(_) => self.sized_reply(&reply, 0, [size; 2]),
-            Request::XattrOp(_) | Request::FXattrOp(_) => Ok(reply),
-            _ => {
-                let (mut reply, _): (Reply<'_, ()>, &[u8]) = reply.decode()?;
-                for (_, value) in &mut reply.xdata.pairs {
-                    if let Value::Iatt(attributes) = value {
-                        **attributes = self.file_attributes((**attributes).clone(), size);
-                    }
-                }
-                Ok(RawReply::encode(&reply))
-            }
-        }
+        Ok((answers.take(agreed?)?, transaction.found().is_file().then(|| transaction.size())))
     }
 }
 

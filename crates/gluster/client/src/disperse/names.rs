@@ -39,7 +39,12 @@ impl DisperseSet {
     }
 
     /// Leaves the disconnected bricks behind in a directory's version, so that none of their entries counts.
-    pub async fn outdate_absent_bricks(self: &Arc<Self>, directory: Gfid) -> Result<(), Errno> {
+    pub async fn blame_absent_bricks(
+        self: &Arc<Self>,
+        _: &Caller<'_>,
+        directory: Gfid,
+        _: &[u8],
+    ) -> Result<(), Errno> {
         self.join(directory, CONTENTS, Access::Write).await?.prepare_repair(Change::Data).await.map(drop)
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use gluster_format::Gfid;
 use gluster_format::fop::{ANONYMOUS_FD, LockKind, LockRange, Open, OpenedFd, Release, Reply, Request};
 use gluster_format::open_flags::{CREATION_FLAGS, O_ACCMODE, O_APPEND, O_RDWR, O_TRUNC, O_WRONLY, OpenFlags};
@@ -10,14 +11,14 @@ use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
 use super::DisperseSet;
-use super::answers::{Answers, success};
+use super::answers::Answers;
 use super::claims::ATTRIBUTES;
 use super::eager_lock::Access;
 use super::target::Target;
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
-use crate::{Errno, Payload, RawReply, Result, Transport};
+use crate::{Errno, Inode, Payload, Result, Transport};
 
 /// The flags for the bricks. A write goes to whole stripes at computed offsets, and may have to read them first.
 pub fn brick_flags(flags: OpenFlags) -> OpenFlags {
@@ -119,7 +120,7 @@ impl DisperseSet {
         Target::new(gfid, self.files.of(gfid).into_iter().find(|file| file.flags.intersects(O_ACCMODE)))
     }
 
-    /// Addresses an inode through the descriptor in one of DHT's requests. Fails with EBADFD if a lock that was
+    /// Addresses an inode through one of DHT's descriptors. Fails with EBADFD if a lock that was
     /// held through it is lost.
     pub(super) fn target_of(&self, gfid: Gfid, fd: i64) -> Result<Target> {
         match self.files.get(gfid, fd) {
@@ -185,25 +186,42 @@ impl DisperseSet {
         answers
     }
 
-    pub(super) async fn open(self: &Arc<Self>, caller: &Caller<'_>, open: &Open<'_>) -> Result<RawReply> {
-        let connection = self.connection();
-        let flags = brick_flags(open.flags);
-        let new_file = || self.new_file((open.gfid, caller, open.flags), &self.snapshot(), []);
+    pub async fn open(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        inode: &Inode,
+        flags: OpenFlags,
+    ) -> Result<Vec<i64>> {
+        Ok(vec![self.open_file(caller, inode.gfid, flags).await?])
+    }
+
+    /// Returns the descriptor by which DHT refers to the file.
+    pub(super) async fn open_file(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        gfid: Gfid,
+        flags: OpenFlags,
+    ) -> Result<i64> {
+        let connection = self.require_connection()?;
+        let on_bricks = brick_flags(flags);
+        let new_file = || self.new_file((gfid, caller, flags), &self.snapshot(), []);
         let mut file = new_file();
         let all = self.all();
         let needed = self.data_bricks();
-        let mut answers = self.open_on(&file, all, caller, flags).await;
-        if answers.require(needed) == Err(Errno::ACCES) && open.flags & O_ACCMODE == O_WRONLY {
+        let mut answers = self.open_on(&file, all, caller, on_bricks).await;
+        if answers.require(needed) == Err(Errno::ACCES) && flags & O_ACCMODE == O_WRONLY {
             // The caller may write but not read. Only this layer reads through the descriptors.
-            self.open_on(&new_file(), all, caller, flags & !O_ACCMODE | O_WRONLY).await.require(needed)?;
+            self.open_on(&new_file(), all, caller, on_bricks & !O_ACCMODE | O_WRONLY)
+                .await
+                .require(needed)?;
             file = new_file();
-            answers = self.open_on(&file, all, &Caller::default(), flags).await;
+            answers = self.open_on(&file, all, &Caller::default(), on_bricks).await;
         }
         answers.require(needed)?;
-        Box::pin(self.refuse_if_removed(open.gfid, &answers)).await?;
-        let fd = self.register_file(file, connection)?;
-        self.truncate_if_asked(caller, open.gfid, fd, open.flags).await?;
-        Ok(success(OpenedFd { fd }))
+        Box::pin(self.refuse_if_removed(gfid, &answers)).await?;
+        let fd = self.register_file(file, Some(connection))?;
+        self.truncate_if_asked(caller, gfid, fd, flags).await?;
+        Ok(fd)
     }
 
     /// Fails with ESTALE if an unlink has overtaken an OPEN on so many good bricks that the file cannot be read. The
@@ -232,18 +250,28 @@ impl DisperseSet {
         if !flags.intersects(O_TRUNC) {
             return Ok(());
         }
-        let through = flags.intersects(O_ACCMODE).then_some(fd);
-        let truncated = self.truncate(caller, gfid, through, 0).await;
+        let through = if flags.intersects(O_ACCMODE) { fd } else { ANONYMOUS_FD };
+        let truncated = self.truncate(caller, (gfid, through), 0).await;
         if truncated.is_err() {
-            self.release(gfid, fd).await?;
+            self.release(gfid, fd).await;
         }
         truncated.map(drop)
     }
 
-    pub(super) async fn release(&self, gfid: Gfid, fd: i64) -> Result<RawReply> {
+    async fn release(&self, gfid: Gfid, fd: i64) {
         self.end_transaction(gfid).await;
         let file = self.files.0.lock().remove(&(gfid, fd));
-        file.map(|_| success(())).ok_or(Errno::BADF)
+        drop(file);
+    }
+
+    /// Releases a file without waiting for the end of its transaction. If it has none, the bricks get their RELEASE before
+    /// the caller's next request, which may be an UNLINK that they refuse for an open file.
+    pub(super) fn release_soon(self: &Arc<Self>, gfid: Gfid, fd: i64) {
+        let set = Arc::clone(self);
+        let mut task = Box::pin(async move { set.release(gfid, fd).await });
+        if (&mut task).now_or_never().is_none() {
+            self.transport.spawn(task);
+        }
     }
 
     /// Opens a file on the connected bricks that do not have it open, and gives them its POSIX locks.

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{FGetXattr, Flush, Lk, LockCommand, LockKind, LockRange, Reply, Request};
+use gluster_format::fop::{Flush, LockCommand, LockKind, LockRange, Reply, Request};
 use gluster_format::rpc::Caller;
 
 use super::DisperseSet;
@@ -11,8 +12,11 @@ use super::answers::Answers;
 use super::open_files::OpenFile;
 use super::target::Target;
 use crate::brick_set::BrickSet;
+use crate::detach::Detach;
+use crate::inode::Fds;
 use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata, rollback, subtract};
-use crate::{Errno, RawReply, Result};
+use crate::operation::{interrupt_request, posix_lock_request};
+use crate::{Errno, Result};
 
 impl DisperseSet {
     async fn send_posix_lock(
@@ -20,15 +24,12 @@ impl DisperseSet {
         file: &OpenFile,
         bricks: BrickSet,
         caller: &Caller<'_>,
-        command: u32,
+        command: LockCommand,
         range: &LockRange<'_>,
         xdata: &Dict<'_>,
     ) -> Answers {
         let request = |brick: usize| {
-            let gfid = file.gfid();
-            let fd = file.fd(self.numbers[brick]);
-            let range = range.clone();
-            Request::Lk(Lk { gfid, fd, command, kind: range.kind, range, xdata: xdata.clone() })
+            posix_lock_request((file.gfid(), file.fd(self.numbers[brick])), command, range, xdata)
         };
         self.send(&self.snapshot(), bricks, caller, request).await
     }
@@ -36,11 +37,19 @@ impl DisperseSet {
     /// Asks one brick after the other. All clients use the same order, so they cannot deadlock. Unlocks go in
     /// reverse, so a client that gets the first brick finds the others free. As on a replica set, a request blocks only
     /// while no brick has granted it.
-    pub(super) async fn posix_lock(&self, caller: &Caller<'_>, lock: &Lk<'_>) -> Result<RawReply> {
-        let file = self.files.get(lock.gfid, lock.fd).ok_or(Errno::BADFD)?;
-        let range = LockRange { owner: lock.range.owner.to_vec().into(), ..lock.range };
+    pub(super) async fn posix_lock(
+        &self,
+        caller: &Caller<'_>,
+        (gfid, fd): (Gfid, i64),
+        command: LockCommand,
+        range: &LockRange<'_>,
+        xdata: &Dict<'_>,
+    ) -> Result<LockRange<'static>> {
+        self.require_connection()?;
+        let file = self.files.get(gfid, fd).ok_or(Errno::BADFD)?;
+        let range = range.clone().detach();
         let is_unlock = range.kind == LockKind::Unlock as u32;
-        let is_test = lock.command == LockCommand::Get as u32;
+        let is_test = command == LockCommand::Get;
         let mut order: Vec<usize> = self.all().iter().collect();
         if is_unlock {
             order.reverse();
@@ -48,10 +57,10 @@ impl DisperseSet {
         }
         let (mut answers, mut refusal): (Answers, Option<Errno>) = Default::default();
         for brick in order {
-            let may_block = lock.command != LockCommand::SetWait as u32 || answers.succeeded().is_empty();
-            let command = if may_block { lock.command } else { LockCommand::Set as u32 };
+            let may_block = command != LockCommand::SetWait || answers.succeeded().is_empty();
+            let command = if may_block { command } else { LockCommand::Set };
             let one = BrickSet::one(brick);
-            answers.extend(self.send_posix_lock(&file, one, caller, command, &range, &lock.xdata).await);
+            answers.extend(self.send_posix_lock(&file, one, caller, command, &range, xdata).await);
             refusal =
                 [Errno::AGAIN, Errno::INTR].into_iter().find(|it| answers.failed_with(*it).contains(brick));
             if refusal.is_some() {
@@ -64,10 +73,10 @@ impl DisperseSet {
             Ok(_) => self.record_posix_lock(&file, &range),
             Err(_) => {
                 let held: Vec<LockRange<'static>> =
-                    self.files.of(lock.gfid).iter().flat_map(|file| file.locks()).collect();
+                    self.files.of(gfid).iter().flat_map(|file| file.locks()).collect();
                 for step in rollback(&held, &range) {
                     let granted = answers.succeeded();
-                    let command = LockCommand::Set as u32;
+                    let command = LockCommand::Set;
                     self.send_posix_lock(&file, granted, caller, command, &step, &Dict::default()).await;
                 }
             }
@@ -76,7 +85,7 @@ impl DisperseSet {
         let replies: Vec<(usize, Reply<'_, LockRange<'_>>)> = answers.decoded();
         let conflict = replies.iter().find(|(_, it)| is_test && it.body.kind != LockKind::Unlock as u32);
         let chosen = conflict.map_or(granted?, |(brick, _)| BrickSet::one(*brick));
-        answers.take(chosen)
+        Ok(answers.take(chosen)?.body::<LockRange<'_>>()?.detach())
     }
 
     /// Replaces what the range's owner held on its bytes, through any open file of the inode.
@@ -100,9 +109,8 @@ impl DisperseSet {
                 let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
                 let mut refusing = reopened;
                 for _ in 0..RETAKE_ATTEMPTS {
-                    let answers = self
-                        .send_posix_lock(file, refusing, &caller, LockCommand::Set as u32, range, &xdata)
-                        .await;
+                    let answers =
+                        self.send_posix_lock(file, refusing, &caller, LockCommand::Set, range, &xdata).await;
                     refusing = answers.failed_with(Errno::AGAIN);
                     if refusing.is_empty() {
                         break;
@@ -117,24 +125,22 @@ impl DisperseSet {
         }
     }
 
-    /// Releases the caller's locks on a file, as close(2) does.
-    pub(super) async fn flush(&self, caller: &Caller<'_>, flush: &Flush<'_>) -> Result<RawReply> {
-        let set = self;
-        for file in set.files.of(flush.gfid) {
+    pub async fn release_posix_locks(&self, caller: &Caller<'_>, gfid: Gfid, fds: &Fds) -> Result<()> {
+        self.require_connection()?;
+        for file in self.files.of(gfid) {
             file.change_locks(|locks| locks.retain(|lock| lock.owner != caller.lock_owner));
         }
-        let target = Target::new(flush.gfid, set.files.get(flush.gfid, flush.fd));
-        let request =
-            |brick: usize| Request::Flush(Flush { fd: target.fd(set.numbers[brick]), ..flush.clone() });
-        set.send(&set.snapshot(), set.all(), caller, request).await.take_success(set.data_bricks())
+        let target = Target::new(gfid, self.files.get(gfid, fds[0]));
+        let request = |brick: usize| {
+            Request::Flush(Flush { gfid, fd: target.fd(self.numbers[brick]), ..Flush::default() })
+        };
+        self.send(&self.snapshot(), self.all(), caller, request).await.require(self.data_bricks()).map(drop)
     }
 
-    /// Passes the cancellation of a blocked lock request to all bricks, one of which has the request.
-    pub(super) async fn interrupt_lock(&self, caller: &Caller<'_>, get: &FGetXattr<'_>) -> Result<RawReply> {
-        let target = Target::new(get.gfid, self.files.get(get.gfid, get.fd));
-        let request = |brick: usize| {
-            Request::FGetXattr(FGetXattr { fd: target.fd(self.numbers[brick]), ..get.clone() })
-        };
-        self.send(&self.snapshot(), self.all(), caller, request).await.take_success(1)
+    /// Passes the cancellation to all bricks, one of which has the blocked request.
+    pub fn interrupt_posix_lock(&self, caller: &Caller<'_>, gfid: Gfid, fds: &Fds, range: &LockRange<'_>) {
+        let target = Target::new(gfid, self.files.get(gfid, fds[0]));
+        let request = |brick: usize| interrupt_request((gfid, target.fd(self.numbers[brick])), range);
+        drop(self.send(&self.snapshot(), self.all(), caller, request));
     }
 }

@@ -5,14 +5,12 @@ use std::sync::Arc;
 
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
-use gluster_format::dict::Dict;
 use gluster_format::fop::{Read, ReadReply, Reply, Request, Seek, SeekOffset};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
-use gluster_format::xdr::Xdr;
 
 use super::DisperseSet;
-use super::answers::{Answers, success};
+use super::answers::Answers;
 use super::claims::CONTENTS;
 use super::eager_lock::Access;
 use super::stripes::{self, Findings};
@@ -20,7 +18,8 @@ use super::target::Target;
 use super::transaction::Transaction;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
-use crate::{Errno, RawReply, Result};
+use crate::inode::Fds;
+use crate::{Errno, Inode, ReadBytes, Result};
 
 /// The largest READ, as on a brick.
 const READ_BYTES_MAX: u32 = 4 << 20;
@@ -161,40 +160,45 @@ impl Transaction {
 }
 
 impl DisperseSet {
-    pub(super) async fn read(self: &Arc<Self>, caller: &Caller<'_>, read: &Read<'_>) -> Result<RawReply> {
-        let target = self.target_of(read.gfid, read.fd)?;
-        let wanted_end = read.offset.saturating_add(read.size.clamp(1, READ_BYTES_MAX).into());
-        let transaction =
-            self.join(read.gfid, self.stripes_of(read.offset..wanted_end), Access::Read).await?;
+    pub async fn read(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        (inode, fds): (&Inode, &Fds),
+        offset: u64,
+        size: u32,
+    ) -> Result<(ReadBytes, Iatt)> {
+        self.until_steady(|| self.read_range(caller, (inode.gfid, fds[0]), offset, size)).await
+    }
+
+    pub(super) async fn read_range(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        (gfid, fd): (Gfid, i64),
+        offset: u64,
+        length: u32,
+    ) -> Result<(ReadBytes, Iatt)> {
+        self.require_connection()?;
+        let target = self.target_of(gfid, fd)?;
+        let wanted_end = offset.saturating_add(length.clamp(1, READ_BYTES_MAX).into());
+        let transaction = self.join(gfid, self.stripes_of(offset..wanted_end), Access::Read).await?;
         let good = transaction.require_readable().await?;
         let size = transaction.size();
-        let mut header = ReadReply { xdata: Dict::ABSENT, ..ReadReply::default() };
-        if read.offset >= size || read.size == 0 {
+        if offset >= size || length == 0 {
             let (_, fragment) = transaction.found().fragments(good).next().ok_or(Errno::IO)?;
-            header.attributes = self.file_attributes(fragment.attributes.clone(), size);
-            return Ok(RawReply::encode(&header));
+            return Ok((ReadBytes::new(Vec::new()), self.file_attributes(fragment.attributes.clone(), size)));
         }
-        // The stripes are decoded into the reply, and its header then overwrites what precedes the offset.
         let end = wanted_end.min(size);
-        let stripes = self.stripes_of(read.offset..end);
-        let mut record = RawReply::encode(&header).record;
-        let (attributes, findings) =
-            transaction.decode_stripes(&target, caller, &stripes, &mut record).await?;
+        let stripes = self.stripes_of(offset..end);
+        let mut data = Vec::new();
+        let (attributes, findings) = transaction.decode_stripes(&target, caller, &stripes, &mut data).await?;
         drop(transaction);
         if findings != Findings::default() {
             // If the repair fails, the next read finds the same.
-            let _ = Box::pin(self.repair_after_read(read.gfid, stripes)).await;
+            let _ = Box::pin(self.repair_after_read(gfid, stripes)).await;
         }
         ensure(findings.torn.is_empty(), Errno::IO)?;
-        header.size = (end - read.offset) as u32;
-        header.result = header.size as i32;
-        header.attributes = self.file_attributes(attributes, size);
-        let results = (read.offset % self.stripe_bytes()) as usize;
-        let mut bytes = Vec::new();
-        header.write(&mut bytes);
-        record[results..][..bytes.len()].copy_from_slice(&bytes);
-        record.truncate(results + bytes.len() + header.size as usize);
-        Ok(RawReply { record, results })
+        let bytes = ReadBytes::within(data, (offset % self.stripe_bytes()) as usize, (end - offset) as usize);
+        Ok((bytes, self.file_attributes(attributes, size)))
     }
 
     async fn repair_after_read(self: &Arc<Self>, gfid: Gfid, stripes: Range<u64>) -> Result<()> {
@@ -202,16 +206,33 @@ impl DisperseSet {
         transaction.repair_stripes(&stripes, BrickSet::NONE).await.map(drop)
     }
 
-    pub(super) async fn seek(self: &Arc<Self>, seek: &Seek<'_>) -> Result<RawReply> {
-        let transaction = self.join(seek.gfid, CONTENTS, Access::Read).await?;
+    /// The bricks are asked as root, through any open file.
+    pub async fn seek(
+        self: &Arc<Self>,
+        _: &Caller<'_>,
+        (inode, _): (&Inode, &Fds),
+        offset: u64,
+        finds_hole: bool,
+    ) -> Result<u64> {
+        self.until_steady(|| self.find_offset(inode.gfid, offset, finds_hole)).await
+    }
+
+    /// The first offset of data at or after `start`, or of a hole if `finds_hole`.
+    pub(super) async fn find_offset(
+        self: &Arc<Self>,
+        gfid: Gfid,
+        start: u64,
+        finds_hole: bool,
+    ) -> Result<u64> {
+        self.require_connection()?;
+        let transaction = self.join(gfid, CONTENTS, Access::Read).await?;
         transaction.require_readable().await?;
         let size = transaction.size();
-        let finds_hole = seek.what == 1;
-        ensure(seek.offset < size, Errno::NXIO)?;
-        let stripe = transaction.seek_stripe(seek.offset / self.stripe_bytes(), finds_hole).await?;
-        match stripe.saturating_mul(self.stripe_bytes()).clamp(seek.offset, size) {
+        ensure(start < size, Errno::NXIO)?;
+        let stripe = transaction.seek_stripe(start / self.stripe_bytes(), finds_hole).await?;
+        match stripe.saturating_mul(self.stripe_bytes()).clamp(start, size) {
             offset if offset == size && !finds_hole => Err(Errno::NXIO),
-            offset => Ok(success(SeekOffset { offset })),
+            offset => Ok(offset),
         }
     }
 }

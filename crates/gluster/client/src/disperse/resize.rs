@@ -9,9 +9,7 @@ use std::sync::Arc;
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{
-    ANONYMOUS_FD, Discard, FTruncate, Fallocate, PrePost, Reply, Request, Truncate, ZeroFill,
-};
+use gluster_format::fop::{ANONYMOUS_FD, Discard, FTruncate, Fallocate, PrePost, Request, Truncate};
 use gluster_format::open_flags::OpenFlags;
 use gluster_format::rpc::Caller;
 
@@ -26,9 +24,8 @@ use super::transaction::Transaction;
 use super::write::WriteContext;
 use crate::errno::ensure;
 use crate::keys::internal_xdata;
+use crate::operation::Reach;
 use crate::{Errno, RawReply, Result};
-
-const FALLOC_FL_KEEP_SIZE: u32 = 1;
 
 /// The end of a byte range, unless it is beyond the largest file.
 pub fn checked_end(offset: u64, length: u64) -> Result<u64> {
@@ -139,16 +136,26 @@ impl Transaction {
 }
 
 impl DisperseSet {
-    /// `fd` is DHT's descriptor, if the file is open.
-    pub(super) async fn truncate(
+    /// The set's only copy always has the change, so it meets any `Reach`.
+    pub async fn truncate_alone(
         self: &Arc<Self>,
         caller: &Caller<'_>,
         gfid: Gfid,
-        fd: Option<i64>,
         size: u64,
-    ) -> Result<RawReply> {
+        _: Reach,
+    ) -> Result<()> {
+        self.require_connection()?;
+        self.truncate(caller, (gfid, ANONYMOUS_FD), size).await.map(drop)
+    }
+
+    pub(super) async fn truncate(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        (gfid, fd): (Gfid, i64),
+        size: u64,
+    ) -> Result<PrePost> {
         checked_end(size, 0)?;
-        let target = self.target_of(gfid, fd.unwrap_or(ANONYMOUS_FD))?;
+        let target = self.target_of(gfid, fd)?;
         let connection = self.connection();
         let transaction = self.join(gfid, CONTENTS, Access::Write).await?;
         transaction.require_readable().await?;
@@ -165,26 +172,34 @@ impl DisperseSet {
         } else if size > old {
             transaction.store_size(size).await?;
         }
-        self.sized_reply(&reply, 0, [old, size])
+        self.sized_attributes(&reply, [old, size])
     }
 
     pub(super) async fn fallocate(
         self: &Arc<Self>,
         caller: &Caller<'_>,
-        fallocate: &Fallocate<'_>,
-    ) -> Result<RawReply> {
-        if fallocate.size == 0 || fallocate.flags & !FALLOC_FL_KEEP_SIZE != 0 {
-            return Err(if fallocate.size == 0 { Errno::INVAL } else { Errno::OPNOTSUPP });
-        }
-        let end = checked_end(fallocate.offset, fallocate.size)?;
-        let target = self.target_of(fallocate.gfid, fallocate.fd)?;
-        let transaction = self.join_to_resize(fallocate.gfid).await?;
+        (gfid, fd): (Gfid, i64),
+        bytes: Range<u64>,
+        keeps_size: bool,
+        xdata: &Dict<'_>,
+    ) -> Result<PrePost> {
+        ensure(!bytes.is_empty(), Errno::INVAL)?;
+        let end = bytes.end;
+        let target = self.target_of(gfid, fd)?;
+        let transaction = self.join_to_resize(gfid).await?;
         let old = transaction.size();
-        let stripes = self.stripes_of(fallocate.offset..end);
+        let stripes = self.stripes_of(bytes);
         let [offset, size] = [stripes.start, stripes.end - stripes.start].map(|it| it * CHUNK_BYTES as u64);
         let request = |brick: usize| {
             let fd = target.fd(self.numbers[brick]);
-            Request::Fallocate(Fallocate { fd, offset, size, ..fallocate.clone() })
+            Request::Fallocate(Fallocate {
+                gfid,
+                fd,
+                flags: keeps_size.into(),
+                offset,
+                size,
+                xdata: xdata.clone(),
+            })
         };
         let (answers, agreed) = self.apply(&[&transaction], Change::Data, caller, request, |_| Ok(())).await;
         let reply = answers.take(agreed?.intersection(transaction.good()));
@@ -192,29 +207,27 @@ impl DisperseSet {
             // A brick that ran out of space may have allocated a part.
             transaction.contents().has_long_fragment = true;
             transaction.trim().await?;
-        } else if end > old && fallocate.flags == 0 {
+        } else if end > old && !keeps_size {
             transaction.store_size(end).await?;
         }
-        self.sized_reply(&reply?, 0, [old, transaction.size()])
+        self.sized_attributes(&reply?, [old, transaction.size()])
     }
 
     /// Zeroes a range and leaves it allocated. The first allocation fails before any data has changed.
     pub(super) async fn zero_fill(
         self: &Arc<Self>,
         caller: &Caller<'_>,
-        fill: &ZeroFill<'_>,
-    ) -> Result<RawReply> {
-        let &ZeroFill { gfid, fd, offset, size, .. } = fill;
-        let allocate = Fallocate { gfid, fd, flags: 0, offset, size, xdata: fill.xdata.clone() };
-        let first = self.fallocate(caller, &allocate).await?;
-        let punched = self.discard(caller, &Discard { gfid, fd, offset, size, ..Discard::default() }).await;
+        file: (Gfid, i64),
+        bytes: Range<u64>,
+        xdata: &Dict<'_>,
+    ) -> Result<PrePost> {
+        let mut first = self.fallocate(caller, file, bytes.clone(), false, xdata).await?;
+        let punched = self.discard(caller, file, bytes.clone()).await;
         // This takes only the space that has just been freed.
-        let again = Fallocate { flags: FALLOC_FL_KEEP_SIZE, xdata: internal_xdata(), ..allocate };
-        let last = punched.and(self.fallocate(caller, &again).await)?;
-        // The first reply has the file's net growth, but only the last shows a migration that has begun meanwhile.
-        let (mut reply, _) = first.decode::<Reply<'_, PrePost>>()?;
-        reply.body.post.mode = last.body::<PrePost>()?.post.mode;
-        Ok(RawReply::encode(&reply))
+        let last = punched.and(self.fallocate(caller, file, bytes, true, &internal_xdata()).await)?;
+        // The first allocation has the file's net growth, but only the last shows a migration that has begun meanwhile.
+        first.post.mode = last.post.mode;
+        Ok(first)
     }
 
     /// Punches a hole. The stripes at its edges are overwritten with zeros instead. That comes first, because at its
@@ -222,15 +235,14 @@ impl DisperseSet {
     pub(super) async fn discard(
         self: &Arc<Self>,
         caller: &Caller<'_>,
-        discard: &Discard<'_>,
-    ) -> Result<RawReply> {
-        let wanted_end = checked_end(discard.offset, discard.size)?;
-        let target = self.target_of(discard.gfid, discard.fd)?;
-        let stripes = self.stripes_of(discard.offset..wanted_end + 1);
-        let transaction = self.join(discard.gfid, stripes, Access::Write).await?;
+        (gfid, fd): (Gfid, i64),
+        bytes: Range<u64>,
+    ) -> Result<PrePost> {
+        let target = self.target_of(gfid, fd)?;
+        let transaction = self.join(gfid, self.stripes_of(bytes.start..bytes.end + 1), Access::Write).await?;
         let size = transaction.size();
-        let start = discard.offset.min(size);
-        let end = wanted_end.min(size);
+        let start = bytes.start.min(size);
+        let end = bytes.end.min(size);
         let whole_start = start.next_multiple_of(self.stripe_bytes()).min(end);
         let whole_end = (end - end % self.stripe_bytes()).max(whole_start);
         let writer = WriteContext { target: &target, caller, flags: OpenFlags::NONE, xdata: &Dict::ABSENT };
@@ -244,6 +256,6 @@ impl DisperseSet {
             let part = first..whole.end.min(first + EXTENT_STRIPES_MAX);
             reply = transaction.discard_stripes(&writer, part).await?;
         }
-        self.sized_reply(&reply, 0, [size; 2])
+        self.sized_attributes(&reply, [size; 2])
     }
 }

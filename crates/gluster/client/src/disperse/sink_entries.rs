@@ -155,7 +155,7 @@ impl SinkEntry<'_> {
     }
 
     async fn rename_to(&self, old: (Gfid, &[u8]), new: (Gfid, &[u8])) -> Result<(), Errno> {
-        self.change(rename_request(old, new, Dict::default())).await
+        self.change(rename_request(old, new)).await
     }
 
     async fn park(&self, entry: (Gfid, &[u8]), gfid: Gfid) -> Result<(), Errno> {

@@ -14,10 +14,7 @@ use gluster_format::open_flags::OpenFlags;
 
 use super::journal::JOURNAL;
 use super::open_files::OpenFile;
-use crate::keys::{LOCKS_IN_DOMAIN, internal_xdata};
-
-/// `GF_XATTROP_ADD_ARRAY64`.
-const ADD_ARRAY64: u32 = 1;
+use crate::keys::{ADD_ARRAY64, LOCKS_IN_DOMAIN, internal_xdata};
 
 /// An inode, and the open file through which it is reached. The file stays open while the target exists.
 #[derive(Clone)]

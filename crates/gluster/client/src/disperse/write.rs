@@ -8,7 +8,7 @@ use bytes::Bytes;
 use gluster_erasure::CHUNK_BYTES;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{Fsync, PrePost, Reply, Request, Write};
+use gluster_format::fop::{PrePost, Reply, Request, Write};
 use gluster_format::open_flags::{O_APPEND, O_DSYNC, OpenFlags};
 use gluster_format::rpc::Caller;
 
@@ -17,12 +17,15 @@ use super::answers::Answers;
 use super::claims::{ATTRIBUTES, CONTENTS};
 use super::eager_lock::{Access, Joined};
 use super::journal::{EXTENT_STRIPES_MAX, Extent};
+use super::resize::checked_end;
 use super::target::Target;
 use super::transaction::Change;
 use super::transaction::Transaction;
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
-use crate::{Errno, RawReply, Result};
+use crate::inode::Fds;
+use crate::operation::{DataChange, DataOptions};
+use crate::{Allocation, Errno, Inode, RawReply, Result};
 
 /// The descriptor, credentials and options of a write's requests to the bricks.
 pub struct WriteContext<'a> {
@@ -32,66 +35,98 @@ pub struct WriteContext<'a> {
     pub xdata: &'a Dict<'a>,
 }
 
-/// A write's data, in a form that outlives the caller.
-pub enum WriteData {
-    Bytes(Vec<u8>),
-    /// Each brick's fragment of whole stripes. Encoding them takes the place of a copy, and needs no lock.
-    Fragments(Vec<Bytes>),
-}
-
 /// The number and the former data of each stripe that a write changes in part.
 type OldStripes = Vec<(u64, Vec<u8>)>;
 
 impl DisperseSet {
-    pub(super) async fn write(
+    pub async fn change_data(
         self: &Arc<Self>,
         caller: &Caller<'_>,
-        write: &Write<'_>,
-        data: &WriteData,
-    ) -> Result<RawReply> {
-        let target = self.target_of(write.gfid, write.fd)?;
-        let flags = write.flags | target.flags();
-        let end = write.offset.saturating_add(write.size.into());
+        (inode, fds): (&Arc<Inode>, &Fds),
+        change: DataChange<'_>,
+        options: DataOptions,
+        precondition: &(dyn Fn() -> Result<()> + Sync),
+    ) -> Result<PrePost> {
+        let attempt = || async move {
+            precondition()?;
+            self.apply_change(caller, (inode.gfid, fds[0]), change, options).await
+        };
+        self.until_steady(attempt).await
+    }
+
+    /// Changes a file's data through DHT's descriptor, and returns its attributes from before and after.
+    pub(super) async fn apply_change(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        file: (Gfid, i64),
+        change: DataChange<'_>,
+        options: DataOptions,
+    ) -> Result<PrePost> {
+        self.require_connection()?;
+        let xdata = &options.extend(Dict::default());
+        match change {
+            DataChange::Write { offset, bytes } => {
+                self.write(caller, file, offset, &bytes, options.open_flags(), xdata).await
+            }
+            DataChange::Truncate(size) => Box::pin(self.truncate(caller, file, size)).await,
+            DataChange::Allocate { what, offset, size } => {
+                let bytes = offset..checked_end(offset, size)?;
+                match what {
+                    Allocation::Allocate { keeps_size } => {
+                        Box::pin(self.fallocate(caller, file, bytes, keeps_size, xdata)).await
+                    }
+                    Allocation::PunchHole => Box::pin(self.discard(caller, file, bytes)).await,
+                    Allocation::ZeroRange { .. } => {
+                        Box::pin(self.zero_fill(caller, file, bytes, xdata)).await
+                    }
+                }
+            }
+            DataChange::Sync { .. } => Box::pin(self.fsync(file)).await,
+        }
+    }
+
+    async fn write(
+        self: &Arc<Self>,
+        caller: &Caller<'_>,
+        (gfid, fd): (Gfid, i64),
+        offset: u64,
+        bytes: &[u8],
+        write_flags: OpenFlags,
+        xdata: &Dict<'_>,
+    ) -> Result<PrePost> {
+        let target = self.target_of(gfid, fd)?;
+        let flags = write_flags | target.flags();
+        let length = bytes.len() as u64;
+        let end = offset.saturating_add(length);
         let mut in_place = None;
         if !flags.intersects(O_APPEND) {
-            let stripes = self.stripes_of(write.offset..end + u64::from(write.size == 0));
-            in_place = Some(self.join(write.gfid, stripes, Access::Write).await?);
+            let stripes = self.stripes_of(offset..end + u64::from(bytes.is_empty()));
+            in_place = Some(self.join(gfid, stripes, Access::Write).await?);
         }
         let transaction = match in_place.filter(|transaction| end <= transaction.size()) {
             Some(transaction) => transaction,
-            None => self.join_to_resize(write.gfid).await?,
+            None => self.join_to_resize(gfid).await?,
         };
         let size = transaction.size();
-        let offset = if flags.intersects(O_APPEND) { size } else { write.offset };
-        let end = super::resize::checked_end(offset, write.size.into())?;
-        let writer =
-            WriteContext { target: &target, caller, flags: write.flags & !O_APPEND, xdata: &write.xdata };
-        let reply = match data {
-            WriteData::Bytes(bytes) => {
-                let bytes = bytes.get(..write.size as usize).ok_or(Errno::INVAL)?;
-                transaction.write_bytes(&writer, offset, bytes).await?
-            }
-            WriteData::Fragments(all) => {
-                let select = |members: BrickSet| members.iter().map(|brick| all[brick].clone()).collect();
-                let stripes = transaction.begin_write(offset..end).await?;
-                transaction.write_stripes(&writer, &stripes, select, &Vec::new()).await?
-            }
-        };
-        if end > size && write.size > 0 {
+        let offset = if flags.intersects(O_APPEND) { size } else { offset };
+        let end = checked_end(offset, length)?;
+        let writer = WriteContext { target: &target, caller, flags: write_flags & !O_APPEND, xdata };
+        let reply = transaction.write_bytes(&writer, offset, bytes).await?;
+        if end > size && !bytes.is_empty() {
             transaction.store_size(end).await?;
             if flags.intersects(O_DSYNC) {
                 transaction.flush_file(&Dict::ABSENT).await?;
             }
         }
-        self.sized_reply(&reply, write.size as i32, [size, transaction.size()])
+        self.sized_attributes(&reply, [size, transaction.size()])
     }
 
-    pub(super) async fn fsync(self: &Arc<Self>, fsync: &Fsync<'_>) -> Result<RawReply> {
-        self.target_of(fsync.gfid, fsync.fd)?;
-        let transaction = self.join(fsync.gfid, ATTRIBUTES, Access::Sync).await?;
+    async fn fsync(self: &Arc<Self>, (gfid, fd): (Gfid, i64)) -> Result<PrePost> {
+        self.target_of(gfid, fd)?;
+        let transaction = self.join(gfid, ATTRIBUTES, Access::Sync).await?;
         ensure(transaction.contents().undecided.is_empty(), Errno::NOTCONN)?;
-        let reply = transaction.flush_file(&fsync.xdata).await?;
-        self.sized_reply(&reply, 0, [transaction.size(); 2])
+        let reply = transaction.flush_file(&Dict::default()).await?;
+        self.sized_attributes(&reply, [transaction.size(); 2])
     }
 
     /// Joins a transaction in order to change a file's size, once nothing is left beyond the present one.
@@ -102,36 +137,14 @@ impl DisperseSet {
         Ok(transaction)
     }
 
-    pub(super) fn write_data(&self, request: &Request<'_>, payload: &[u8]) -> WriteData {
-        let is_whole = |write: &Write<'_>| {
-            let flags = self.target_of(write.gfid, write.fd).map(|target| target.flags() | write.flags);
-            write.size as usize == payload.len()
-                && [write.offset, write.size.into()].iter().all(|at| at.is_multiple_of(self.stripe_bytes()))
-                && flags.is_ok_and(|flags| !flags.intersects(O_APPEND))
-        };
-        match request {
-            Request::Write(write) if write.size > 0 && is_whole(write) => {
-                WriteData::Fragments(self.encode_shared(self.all(), payload))
-            }
-            _ => WriteData::Bytes(payload.to_vec()),
-        }
-    }
-
-    /// Converts a brick's reply to a change of a file, given the file's size before and after.
-    pub(super) fn sized_reply(
-        &self,
-        reply: &RawReply,
-        result: i32,
-        [pre, post]: [u64; 2],
-    ) -> Result<RawReply> {
-        let (Reply { xdata, mut body, .. }, _) = reply.decode::<Reply<'_, PrePost>>()?;
-        if post < pre {
+    /// The attributes in a brick's reply to a change of a file, given the file's size before and after.
+    pub(super) fn sized_attributes(&self, reply: &RawReply, [before, after]: [u64; 2]) -> Result<PrePost> {
+        let PrePost { pre, mut post } = reply.body()?;
+        if after < before {
             // The brick has answered before its fragment was cut.
-            body.post.blocks = body.post.blocks.min(self.fragment_bytes(post).div_ceil(512));
+            post.blocks = post.blocks.min(self.fragment_bytes(after).div_ceil(512));
         }
-        let body =
-            PrePost { pre: self.file_attributes(body.pre, pre), post: self.file_attributes(body.post, post) };
-        Ok(RawReply::encode(&Reply { result, errno: 0, xdata, body }))
+        Ok(PrePost { pre: self.file_attributes(pre, before), post: self.file_attributes(post, after) })
     }
 }
 
@@ -156,8 +169,7 @@ impl Transaction {
             }
         }
         let data = self.complete_stripes(&stripes, &old, offset, bytes);
-        let encode = |members: BrickSet| self.set().encode_shared(members, &data);
-        let reply = self.write_stripes(writer, &stripes, encode, &old).await?;
+        let reply = self.write_stripes(writer, &stripes, &data, &old).await?;
         if end >= size && !bytes.is_empty() && !end.is_multiple_of(self.set().stripe_bytes()) {
             let last = data[data.len() - self.set().stripe_bytes() as usize..].to_vec();
             self.contents().tail = Some((stripes.end - 1, last));
@@ -196,12 +208,12 @@ impl Transaction {
         &self,
         writer: &WriteContext<'_>,
         stripes: &Range<u64>,
-        encode: impl FnOnce(BrickSet) -> Vec<Bytes>,
+        data: &[u8],
         old: &OldStripes,
     ) -> Result<RawReply> {
         self.contents().tail.take_if(|(cached, _)| stripes.contains(cached));
         let members = self.prepare(Change::Data).await?;
-        let fragments = encode(members);
+        let fragments = self.set().encode_shared(members, data);
         let overwritten = self.within_file(stripes);
         let extents = self.journal_extents(&overwritten, members, &fragments, old);
         let offset = stripes.start * CHUNK_BYTES as u64;

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use gluster_format::Gfid;
 use gluster_format::brick::HAS_OVERWRITER;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Lookup, PrePost, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::FileSystem;
-use crate::brick_set::BrickSet;
+use crate::operation::Loc;
 use crate::shard_names::XATTRS;
 use crate::volume::GFID_REQUEST_KEY;
 use crate::{Errno, Inode, Result};
@@ -75,15 +74,10 @@ impl FileSystem {
     /// Whether a brick says that some client has the file open for writing, and not only for appending.
     pub async fn has_overwriter(&self, file: &Inode) -> bool {
         let subvolume = &self.volume.subvolumes()[file.subvolume()];
-        let xdata: Dict<'_> = Dict::from_iter([(HAS_OVERWRITER.as_bytes(), Value::Uint(1))]);
-        let request =
-            |_| Request::Lookup(Lookup { gfid: file.gfid, xdata: xdata.clone(), ..Lookup::default() });
-        let all = BrickSet::first(subvolume.member_count());
-        let replies = subvolume.call(all, &Caller::default(), &[], request).await;
-        replies.successes().any(|(_, answer)| {
-            let decoded = answer.decode::<Reply<'_, PrePost>>();
-            decoded.is_ok_and(|(reply, _)| reply.xdata.number(HAS_OVERWRITER) == Some(1))
-        })
+        let xdata = Dict::from_iter([(HAS_OVERWRITER.as_bytes(), Value::Uint(1))]);
+        let place = Loc::Inode(file.gfid);
+        let copies = subvolume.describe_copies(subvolume.copies(), &Caller::default(), place, &xdata).await;
+        copies.successes().any(|(_, copy)| copy.xattrs.number(HAS_OVERWRITER) == Some(1))
     }
 
     /// Whether this is a hidden directory in which self-heal keeps inodes. Only some subvolumes have it.

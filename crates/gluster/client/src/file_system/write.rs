@@ -8,7 +8,8 @@ use gluster_format::open_flags::O_WRONLY;
 use gluster_format::rpc::Caller;
 
 use super::FileSystem;
-use crate::volume::{DataChange, DataTarget};
+use crate::operation::DataChange;
+use crate::volume::DataTarget;
 use crate::{Allocation, Handle, Inode, Payload, Result};
 
 impl FileSystem {

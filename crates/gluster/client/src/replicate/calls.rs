@@ -4,14 +4,15 @@ use futures_channel::oneshot;
 use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
 
-use super::{Loc, Replicate, Replies};
+use super::{Replicate, Replies};
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
+use crate::operation::Loc;
 use crate::{Errno, Payload, RawReply};
 
 impl Replicate {
     /// Sends a request to each of the given bricks in parallel, and waits for all replies.
-    pub async fn call<'r>(
+    pub(super) async fn call<'r>(
         &self,
         bricks: BrickSet,
         caller: &Caller<'_>,
@@ -55,7 +56,12 @@ impl Replicate {
     }
 
     /// Sends a request to each of the given bricks and ignores the replies.
-    pub fn send<'r>(&self, bricks: BrickSet, caller: &Caller<'_>, request: impl Fn(usize) -> Request<'r>) {
+    pub(super) fn send<'r>(
+        &self,
+        bricks: BrickSet,
+        caller: &Caller<'_>,
+        request: impl Fn(usize) -> Request<'r>,
+    ) {
         for replica in bricks.iter() {
             drop(self.transport.call(
                 self.bricks[replica].number,

@@ -15,7 +15,7 @@ use crate::inode::{DIRECTORY, FILE};
 
 /// The kind of an AFR transaction. The discriminant is the index of its counter in a changelog xattr.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum TransactionType {
+pub(super) enum TransactionType {
     Data = 0,
     Metadata = 1,
     Entry = 2,

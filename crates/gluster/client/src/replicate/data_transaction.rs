@@ -9,12 +9,13 @@ use gluster_format::fop::{FXattrOp, Fsync, PrePost, Request};
 use gluster_format::open_flags::O_DSYNC;
 use gluster_format::rpc::Caller;
 
-use super::{Absence, HeldLocks, Lock, Replicate, Replies, TransactionType};
+use super::{Absence, Replicate, Replies, TransactionType};
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
 use crate::inode::Fds;
 use crate::keys::BEFORE_POST_OP;
+use crate::lock::{HeldLocks, Lock};
 use crate::{Errno, Payload, Result};
 
 /// An open data transaction on one file. It holds the whole-file lock and has set the dirty mark; concurrent

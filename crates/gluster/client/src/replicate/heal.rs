@@ -39,13 +39,14 @@ use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 use parking_lot::Mutex;
 
-use super::{Loc, Replicate, TransactionType};
+use super::{Replicate, TransactionType};
 use crate::brick_set::BrickSet;
 use crate::graph::Subvolume;
 use crate::heal_progress::{CrawlProgress, HealOutcome};
 use crate::heal_queue::HealQueue;
 use crate::healer_client::{HEALER_PID, HealerClient};
 use crate::inode::{DIRECTORY, FILE};
+use crate::operation::Loc;
 use crate::{Errno, Result};
 
 use anonymous_dir::AnonymousInodeDir;

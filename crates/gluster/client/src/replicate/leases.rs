@@ -10,9 +10,10 @@ use gluster_format::lease::Facts;
 use gluster_format::rpc::Caller;
 
 use super::Replicate;
-use super::{ANONYMOUS_INODE_DIR_PREFIX, DIRTY, Loc};
+use super::{ANONYMOUS_INODE_DIR_PREFIX, DIRTY};
 use crate::brick_set::BrickSet;
 use crate::inode::Inode;
+use crate::operation::Loc;
 use crate::session::{CachedDirEntry, CompoundPurpose, LeaseCoverage, LogicalTime, Session};
 
 /// A brick reports no facts of an inode whose changelog blames another brick.

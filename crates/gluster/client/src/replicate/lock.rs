@@ -3,80 +3,18 @@
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use gluster_format::Gfid;
-use gluster_format::fop::{LockKind, Request};
 use gluster_format::rpc::Caller;
 
 use super::Absence;
 use super::Replicate;
 use crate::brick_set::BrickSet;
-use crate::connection_snapshot::ConnectionSnapshot;
-use crate::inode::Fds;
-use crate::lock_request::LockStep;
+use crate::lock::{HeldLocks, Lock, LockStep};
 use crate::{Errno, Result};
-
-/// A lock to take on the bricks. Locks conflict only within the same `domain`.
-#[derive(Clone, Debug)]
-pub(crate) enum Lock<'a> {
-    /// An INODELK on a byte range, given as start and length. Length 0 extends to the end of the file.
-    Inode { domain: &'a str, gfid: Gfid, range: (u64, u64), kind: LockKind },
-    /// An exclusive FINODELK from `start` to the end of an open file, which may already be unlinked.
-    Open { domain: &'a str, gfid: Gfid, start: u64, fds: Fds },
-    /// An ENTRYLK on one name in a directory, or on all names if `name` is empty.
-    Entry { domain: &'a str, directory: Gfid, name: &'a [u8] },
-}
 
 struct Refusal {
     errno: Errno,
     /// The inode to be locked, if the quorum was missed only because some bricks lack it.
     missing: Option<Gfid>,
-}
-
-impl<'a> Lock<'a> {
-    /// An exclusive lock on a whole inode.
-    pub const fn whole(domain: &'a str, gfid: Gfid) -> Self {
-        Self::Inode { domain, gfid, range: (0, 0), kind: LockKind::Write }
-    }
-
-    const fn inode(&self) -> Gfid {
-        let (Self::Inode { gfid, .. } | Self::Open { gfid, .. } | Self::Entry { directory: gfid, .. }) = self;
-        *gfid
-    }
-
-    pub const fn kind(&self) -> LockKind {
-        if let Self::Inode { kind, .. } = self { *kind } else { LockKind::Write }
-    }
-
-    pub fn request(&self, step: LockStep, member: usize) -> Request<'_> {
-        match *self {
-            Self::Open { domain, gfid, start, ref fds } => {
-                step.on_range(domain.as_bytes(), gfid, Some(fds[member]), start, 0)
-            }
-            Self::Inode { domain, gfid, range: (start, length), .. } => {
-                step.on_range(domain.as_bytes(), gfid, None, start, length)
-            }
-            Self::Entry { domain, directory, name } => step.on_name(domain.as_bytes(), directory, name),
-        }
-    }
-}
-
-/// Locks held on a replica set. They are not released on drop: pass them to [`Replicate::unlock`].
-#[derive(Debug)]
-pub(crate) struct HeldLocks<'a> {
-    /// The credentials with the lock owner.
-    pub owner: Caller<'static>,
-    /// The bricks that granted all of the locks.
-    pub members: BrickSet,
-    /// A brick that has reconnected since this snapshot has released the locks.
-    pub connected: ConnectionSnapshot,
-    /// Each lock, with the bricks that granted it.
-    pub locks: Vec<(Lock<'a>, BrickSet)>,
-}
-
-impl HeldLocks<'_> {
-    /// The bricks that still hold all of the locks.
-    pub fn holders(&self) -> BrickSet {
-        self.members.intersection(self.connected.still_connected())
-    }
 }
 
 /// The pid in a replica set's internal lock requests: 0 unless the process is a rebalance. Upstream's bricks
@@ -233,7 +171,7 @@ impl Replicate {
     }
 
     /// Releases one lock and waits for the bricks' replies.
-    pub async fn unlock_one(&self, owner: &Caller<'_>, bricks: BrickSet, lock: &Lock<'_>) {
+    pub async fn unlock_one(&self, owner: &Caller<'static>, bricks: BrickSet, lock: &Lock<'_>) {
         self.call(bricks, owner, &[], |member| lock.request(LockStep::Unlock, member)).await;
     }
 

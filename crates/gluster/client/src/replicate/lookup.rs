@@ -2,99 +2,19 @@
 
 use gluster_format::Gfid;
 use gluster_format::bitrot::DAMAGED;
-use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Attributes, FStat, Lookup, PrePost, Reply, Request, RmDir};
+use gluster_format::dict::Value;
+use gluster_format::fop::{Attributes, FStat, PrePost, Reply, Request, RmDir};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Replicate;
-use super::{Absence, DIRTY, Lock, Replies, TransactionType};
+use super::{Absence, DIRTY, Replies, TransactionType};
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
-use crate::inode::{DIRECTORY, FILE, Fds, Readable, ReadableEpoch, RequestedXattrs, is_link, kind};
-use crate::layout::{HashRange, LAYOUT, LINK, MDS, RENAME, VOLUME_COMMIT};
+use crate::inode::{DIRECTORY, FILE, Fds, Readable, ReadableEpoch, RequestedXattrs, kind};
+use crate::lock::Lock;
+use crate::operation::{Loc, LookupResult};
 use crate::{Errno, RawReply, Result};
-
-/// The target of a lookup (upstream's `loc_t`).
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Loc<'a> {
-    Name(Gfid, &'a [u8]),
-    /// An inode by gfid (a nameless lookup).
-    Inode(Gfid),
-}
-
-impl<'a> Loc<'a> {
-    pub fn request(self, xdata: Dict<'a>) -> Request<'a> {
-        Request::Lookup(match self {
-            Self::Name(parent, name) => Lookup { parent, name: name.into(), xdata, ..Lookup::default() },
-            Self::Inode(gfid) => Lookup { gfid, xdata, ..Lookup::default() },
-        })
-    }
-}
-
-/// The combined result of a LOOKUP on the bricks of one subvolume.
-#[derive(Clone, Debug)]
-pub(crate) struct LookupResult {
-    pub attributes: Iatt,
-    pub readable: Readable,
-    /// The largest size among the `readable` copies, which differ during and after an interrupted write.
-    pub longest: u64,
-    /// Whether every brick of the replica set answered the LOOKUP and has the inode.
-    pub(super) is_from_all: bool,
-    /// Only a brick that has not answered can have good metadata.
-    pub has_stale_metadata: bool,
-    /// For a directory, this subvolume's hash range.
-    pub range: Option<HashRange>,
-    /// For a directory, the xattr `trusted.glusterfs.dht.rename`. It holds the old and new name of a rename
-    /// that may be incomplete.
-    pub rename: Option<Vec<u8>>,
-    /// For the root directory, the volume's commit hash.
-    pub commit: Option<u32>,
-    /// Present if this subvolume is the directory's MDS, whose owner, mode and xattrs are authoritative. It
-    /// counts the changes of xattrs that another subvolume has missed.
-    pub missed_xattr_changes: Option<i32>,
-    /// The `linkto` xattr: the subvolume with the data if this is a link file, or the destination if the file
-    /// is being migrated.
-    pub link_to: Option<String>,
-    pub requested: RequestedXattrs,
-}
-
-impl LookupResult {
-    /// The xattrs that a LOOKUP must request for [`Self::new`], and those for the layer above DHT.
-    pub fn xattrs(requested: &[&'static str]) -> impl Iterator<Item = (&'static [u8], Value<'static>)> {
-        let own = [(LAYOUT, 16), (MDS, 4), (LINK, 256), (VOLUME_COMMIT, 4), (RENAME, 1024)];
-        let all = own.into_iter().chain(requested.iter().map(|key| (*key, 0)));
-        all.map(|(key, size)| (key.as_bytes(), Value::Uint(size)))
-    }
-
-    /// The result that a single reply stands for, without the requested xattrs.
-    pub fn new(reply: &Reply<'_, PrePost>, readable: Readable) -> Self {
-        let bytes = |key: &str| reply.xdata.get(key).and_then(Value::as_bytes);
-        Self {
-            attributes: reply.body.pre.clone(),
-            readable,
-            longest: reply.body.pre.size,
-            is_from_all: true,
-            has_stale_metadata: false,
-            range: bytes(LAYOUT).and_then(HashRange::decode),
-            commit: reply.xdata.text(VOLUME_COMMIT).and_then(|text| str::from_utf8(text).ok()?.parse().ok()),
-            rename: bytes(RENAME).map(<[u8]>::to_vec),
-            missed_xattr_changes: bytes(MDS).map(|count| count.try_into().map_or(0, i32::from_be_bytes)),
-            link_to: reply.xdata.text(LINK).map(|name| String::from_utf8_lossy(name).into_owned()),
-            requested: RequestedXattrs::default(),
-        }
-    }
-
-    /// Decodes the reply to an FSTAT as one to a LOOKUP.
-    pub fn decode_fstat(answer: &RawReply) -> Result<Reply<'_, PrePost>> {
-        let (Reply { result, errno, xdata, body }, _) = answer.decode::<Reply<'_, Attributes>>()?;
-        Ok(Reply { result, errno, xdata, body: PrePost { pre: body.attributes, ..PrePost::default() } })
-    }
-
-    pub fn is_link_file(&self) -> bool {
-        self.link_to.is_some() && is_link(&self.attributes)
-    }
-}
 
 type LookupReplies<'a> = Vec<(usize, Reply<'a, PrePost>)>;
 
@@ -105,6 +25,12 @@ enum LookupMismatch {
     /// Bricks that no AFR changelog blames returned different attributes. This can be harmless: a whole heal
     /// may have run between the sink's reply and the source's.
     Attributes,
+}
+
+/// Decodes the reply to an FSTAT as one to a LOOKUP.
+fn decode_fstat(answer: &RawReply) -> Result<Reply<'_, PrePost>> {
+    let (Reply { result, errno, xdata, body }, _) = answer.decode::<Reply<'_, Attributes>>()?;
+    Ok(Reply { result, errno, xdata, body: PrePost { pre: body.attributes, ..PrePost::default() } })
 }
 
 fn bricks_of(replies: &LookupReplies<'_>) -> BrickSet {
@@ -150,7 +76,7 @@ impl Replicate {
         self.check_thin_arbiter(answers.replied()).await?;
         let mut replies: LookupReplies<'_> = Vec::new();
         for (at, answer) in answers.successes() {
-            replies.push((at, LookupResult::decode_fstat(answer)?));
+            replies.push((at, decode_fstat(answer)?));
         }
         if replies.is_empty() { Err(answers.error()) } else { self.combine_lookups(&replies, epoch) }
     }
@@ -425,7 +351,7 @@ impl Replicate {
             attributes: Iatt { mode, uid, gid, atime, atime_nsec, ..contents.body.pre },
             is_from_all: present == self.all(),
             has_stale_metadata: good_metadata.is_empty() && choice.is_none() && present != self.all(),
-            ..LookupResult::new(reply, readable)
+            ..LookupResult::new(&reply.body.pre, &reply.xdata, readable)
         })
     }
 }

@@ -4,8 +4,10 @@ use gluster_format::Gfid;
 use gluster_format::fop::Request;
 
 use super::transaction::bricks_with;
-use super::{HeldLocks, Loc, Replicate, Transaction};
+use super::{Replicate, Transaction};
 use crate::errno::ensure;
+use crate::lock::HeldLocks;
+use crate::operation::Loc;
 use crate::{Errno, Result};
 
 impl Replicate {

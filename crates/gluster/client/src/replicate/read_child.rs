@@ -7,9 +7,10 @@ use gluster_format::Gfid;
 use gluster_format::volfile::Volume;
 
 use super::Replicate;
-use super::{Replies, TransactionType};
+use super::Replies;
 use crate::brick_set::BrickSet;
 use crate::inode::{Inode, Readable};
+use crate::operation::Aspect;
 use crate::state::TranslatorState;
 use crate::transport::Transport;
 
@@ -127,17 +128,12 @@ const fn narrow(members: BrickSet, preferred: BrickSet) -> BrickSet {
 
 impl Replicate {
     /// The bricks that may serve a read. Empty means that the read must fail.
-    pub(super) fn read_candidates(
-        &self,
-        inode: &Inode,
-        readable: Readable,
-        counter: TransactionType,
-    ) -> BrickSet {
-        let good = if counter == TransactionType::Metadata { readable.metadata } else { readable.data };
+    pub(super) fn read_candidates(&self, inode: &Inode, readable: Readable, aspect: Aspect) -> BrickSet {
+        let good = if aspect == Aspect::Metadata { readable.metadata } else { readable.data };
         if !good.is_empty() {
             good
         } else if inode.is_directory()
-            && counter != TransactionType::Metadata
+            && aspect == Aspect::Data
             && self.up() == self.all()
             && self.is_of_current_epoch(&readable)
         {

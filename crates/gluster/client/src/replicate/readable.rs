@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use gluster_format::rpc::Caller;
 
-use super::{Loc, Replicate};
+use super::Replicate;
 use crate::brick_set::BrickSet;
 use crate::inode::{Inode, Readable, ReadableEpoch};
+use crate::operation::Loc;
 use crate::{Errno, LogicalTime, Result};
 
 /// Counts how often this client has blamed a connected brick of one replica set.

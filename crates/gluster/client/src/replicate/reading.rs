@@ -4,23 +4,23 @@ use gluster_format::fop::Request;
 use gluster_format::rpc::Caller;
 
 use super::Replicate;
-use super::TransactionType;
 use crate::brick_set::BrickSet;
+use crate::operation::Aspect;
 use crate::{Errno, Inode, RawReply, Result};
 
 impl Replicate {
     /// Sends a request to one brick with a good copy, and fails over to another if it disconnects or cannot read it. Also returns
     /// the replica index of that brick.
-    pub async fn read_from<'r>(
+    pub(super) async fn read_from<'r>(
         &self,
         inode: &Inode,
         caller: &Caller<'_>,
-        counter: TransactionType,
+        aspect: Aspect,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<(usize, RawReply)> {
         loop {
             let epoch = self.transport.epoch();
-            match self.try_to_read(inode, caller, counter, &request).await {
+            match self.try_to_read(inode, caller, aspect, &request).await {
                 // The set of connected bricks has changed, so a retry may succeed.
                 Err(Errno::IO | Errno::NOTCONN) if self.transport.epoch() != epoch => {}
                 outcome => return outcome,
@@ -32,11 +32,11 @@ impl Replicate {
         &self,
         inode: &Inode,
         caller: &Caller<'_>,
-        counter: TransactionType,
+        aspect: Aspect,
         request: impl Fn(usize) -> Request<'r>,
     ) -> Result<(usize, RawReply)> {
         let readable = self.readable(inode).await?;
-        let mut members = self.read_candidates(inode, readable, counter);
+        let mut members = self.read_candidates(inode, readable, aspect);
         if members.is_empty() {
             // No brick has a good copy: split-brain.
             return Err(Errno::IO);

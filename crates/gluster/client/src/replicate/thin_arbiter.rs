@@ -19,7 +19,7 @@ use super::{Replicate, TransactionType};
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::healer_client::{HealerClient, PENDING_INDEX};
-use crate::lock_request::LockStep;
+use crate::lock::LockStep;
 use crate::{Errno, Payload, RawReply, Result};
 
 /// The lock domain in which clients hold a lock while they cache the verdict (`AFR_TA_DOM_NOTIFY`).

@@ -11,11 +11,13 @@ use uuid::Uuid;
 
 use super::changelog::ChangelogVerdict;
 use super::heal::tombstones::{self, ENTRY_IN_KEY};
-use super::{HeldLocks, Loc, Lock, Replicate, Replies, TransactionType};
+use super::{Replicate, Replies, TransactionType};
 use crate::brick_set::BrickSet;
 use crate::connection_snapshot::ConnectionSnapshot;
 use crate::errno::ensure;
 use crate::inode::{FILE, SYMBOLIC_LINK};
+use crate::lock::{HeldLocks, Lock};
+use crate::operation::Loc;
 use crate::{Errno, Result};
 
 /// The domain in which a directory is locked before a brick is first blamed for it. Otherwise clients that
@@ -28,7 +30,7 @@ const LAYOUTS_DIFFER: Errno = Errno(85);
 
 /// Describes an entry or metadata transaction: what to lock, and which changelogs to update.
 #[derive(Clone, Debug)]
-pub(crate) struct Transaction<'a> {
+pub(super) struct Transaction<'a> {
     pub kind: TransactionType,
     /// In the order in which they are taken.
     pub locks: Vec<Lock<'a>>,
@@ -58,6 +60,22 @@ impl Transaction<'_> {
     }
 }
 
+/// A transaction that a quorum has applied.
+pub(super) struct Committed {
+    pub replies: Replies,
+    /// The bricks on which the transaction created an inode.
+    pub created: BrickSet,
+    /// The connections on which the transaction ran.
+    pub connected: ConnectionSnapshot,
+}
+
+/// A transaction that has failed after its request was sent.
+struct Failure {
+    errno: Errno,
+    /// The change has succeeded only on stale bricks, and all good copies have refused it. Self-heal will undo it.
+    is_overruled: bool,
+}
+
 pub(super) fn bricks_with(inodes: &[(usize, Gfid)], gfid: Gfid) -> BrickSet {
     inodes.iter().filter(|(_, other)| *other == gfid).map(|(at, _)| *at).collect()
 }
@@ -65,12 +83,12 @@ pub(super) fn bricks_with(inodes: &[(usize, Gfid)], gfid: Gfid) -> BrickSet {
 impl Replicate {
     /// Locks, runs the transaction on the bricks and unlocks. Returns the bricks' replies if a quorum
     /// succeeded.
-    pub async fn transact<'r>(
+    pub(super) async fn transact<'r>(
         &self,
         caller: &Caller<'_>,
         transaction: Transaction<'_>,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies> {
+    ) -> Result<Committed> {
         if self.bricks.len() == 1 {
             return self.transact_single(self.snapshot_connections(), caller, request).await;
         }
@@ -93,13 +111,13 @@ impl Replicate {
     }
 
     /// Runs a transaction that creates nothing. Fails with ENOTCONN unless `is_allowed` holds once it has its locks.
-    pub async fn transact_if<'r>(
+    pub(super) async fn transact_if<'r>(
         &self,
         caller: &Caller<'_>,
         transaction: Transaction<'_>,
         is_allowed: impl Fn() -> bool,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies> {
+    ) -> Result<Committed> {
         let locks = if self.bricks.len() == 1 { Vec::new() } else { transaction.locks.clone() };
         let held = self.lock(locks).await?;
         let done = match is_allowed() {
@@ -115,23 +133,23 @@ impl Replicate {
         connected: ConnectionSnapshot,
         caller: &Caller<'_>,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies> {
+    ) -> Result<Committed> {
         let replies = self.call_on(&connected, self.all(), caller, &[], request).await;
         if replies.succeeded().is_empty() {
             Err(replies.error())
         } else {
-            Ok(Replies { connected: Some(connected), ..replies })
+            Ok(Committed { replies, created: BrickSet::NONE, connected })
         }
     }
 
     /// Runs a transaction whose locks the caller already holds.
-    pub async fn transact_locked<'r>(
+    pub(super) async fn transact_locked<'r>(
         &self,
         held: &HeldLocks<'_>,
         caller: &Caller<'_>,
         transaction: &Transaction<'_>,
         request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies> {
+    ) -> Result<Committed> {
         if self.bricks.len() == 1 {
             return self.transact_single(held.connected.clone(), caller, request).await;
         }
@@ -151,36 +169,17 @@ impl Replicate {
             return Err(Errno::NOTCONN);
         }
         let mut replies = self.call_on(&held.connected, bricks, caller, &[], &request).await;
-        let concluded = locked.finish(marked, &mut replies, &request(0)).await;
-        if concluded.is_err() {
-            // A new brick has no layout yet, and its EIO would hide the others' reason.
-            if transaction.creates.is_some()
-                && replies.succeeded().union(replies.unreachable()).is_empty()
-                && concluded == Err(Errno::IO)
-                && replies.common_error().is_none()
-            {
-                return Err(LAYOUTS_DIFFER);
-            }
-            if Box::pin(locked.undo(&request(0), &replies)).await? && transaction.creates.is_some() {
-                return Err(LAYOUTS_DIFFER);
-            }
-            // With the bricks whose replies were lost, the name may have been created in spite of one brick's
-            // refusal. After EIO, DHT would create it on another subvolume too.
-            if (concluded == Err(Errno::EXIST)
-                || concluded == Err(Errno::IO) && transaction.creates.is_some())
-                && !replies.is_overruled
-                && self.has_quorum(replies.succeeded().union(replies.unreachable().intersection(bricks)))
-            {
-                return Err(Errno::NOTCONN);
-            }
-        } else if replies.succeeded() != self.all()
+        let created = match locked.finish(marked, &mut replies, &request(0)).await {
+            Ok(created) => created,
+            Err(failure) => return Err(Box::pin(locked.fail(failure, bricks, &request(0), &replies)).await),
+        };
+        if replies.succeeded() != self.all()
             && let Request::Rename(rename) = request(0)
         {
             Box::pin(locked.drop_old_name(replies.succeeded(), rename.old_parent, &rename.old_name)).await?;
         }
-        concluded?;
         debug_assert!(self.has_quorum(replies.succeeded()), "no quorum has an acknowledged change");
-        Ok(Replies { connected: Some(held.connected.clone()), ..replies })
+        Ok(Committed { replies, created, connected: held.connected.clone() })
     }
 }
 
@@ -196,6 +195,36 @@ impl LockedTransaction<'_> {
     /// Sends a request as the owner of the locks.
     async fn call<'r>(self, bricks: BrickSet, request: impl Fn(usize) -> Request<'r>) -> Replies {
         self.set.call_on(&self.held.connected, bricks, &self.held.owner, &[], request).await
+    }
+
+    /// Undoes what it can of a failed request to `bricks`, and returns the error for DHT.
+    async fn fail(
+        self,
+        failure: Failure,
+        bricks: BrickSet,
+        request: &Request<'_>,
+        replies: &Replies,
+    ) -> Errno {
+        let creates = self.transaction.creates.is_some();
+        // A new brick has no layout yet, and its EIO would hide the others' reason.
+        if creates
+            && replies.succeeded().union(replies.unreachable()).is_empty()
+            && failure.errno == Errno::IO
+            && replies.common_error().is_none()
+        {
+            return LAYOUTS_DIFFER;
+        }
+        match self.undo(request, replies).await {
+            Ok(true) if creates => return LAYOUTS_DIFFER,
+            Ok(_) => {}
+            Err(errno) => return errno,
+        }
+        // With the bricks whose replies were lost, the name may have been created in spite of one brick's
+        // refusal. After EIO, DHT would create it on another subvolume too.
+        let may_exist = (failure.errno == Errno::EXIST || failure.errno == Errno::IO && creates)
+            && !failure.is_overruled
+            && self.set.has_quorum(replies.succeeded().union(replies.unreachable().intersection(bricks)));
+        if may_exist { Errno::NOTCONN } else { failure.errno }
     }
 
     /// Unlinks a renamed file's old name on the bricks that still have it. This happens on a stale brick that
@@ -271,17 +300,18 @@ impl LockedTransaction<'_> {
         Ok(verdict)
     }
 
+    /// Records the outcome in the changelogs. Returns the bricks on which an inode was created.
     async fn finish(
         self,
         marked: Option<ChangelogVerdict>,
         replies: &mut Replies,
         request: &Request<'_>,
-    ) -> Result<()> {
+    ) -> Result<BrickSet, Failure> {
         if let Some(errno) = replies.common_error() {
             if let Some(verdict) = marked {
                 Box::pin(self.update_changelogs(verdict.replied, -1, BrickSet::NONE)).await;
             }
-            return Err(errno);
+            return Err(Failure { errno, is_overruled: false });
         }
         // On a stale brick the name may refer to a different inode, so check which inode each brick acted on.
         let names_inode = self.transaction.creates.is_some() || matches!(request, Request::Rename(_));
@@ -299,14 +329,15 @@ impl LockedTransaction<'_> {
                 replies.mark_failed(replies.succeeded().difference(right));
             }
             replies.prefer(verdict.sources);
-            replies.is_overruled = verdict.replied == all && replies.refusal_of(verdict.sources).is_some();
-            // A new brick's ESTALE or EIO must not hide why the good copies have refused.
-            let error = |_| replies.refusal_of(verdict.sources).unwrap_or_else(|| replies.error());
-            Box::pin(self.post_op(verdict, request, replies)).await.map_err(error)?;
+            if Box::pin(self.post_op(verdict, request, replies)).await.is_err() {
+                // A new brick's ESTALE or EIO must not hide why the good copies have refused.
+                let refusal = replies.refusal_of(verdict.sources);
+                let is_overruled = verdict.replied == all && refusal.is_some();
+                return Err(Failure { errno: refusal.unwrap_or_else(|| replies.error()), is_overruled });
+            }
         }
         let created = self.transaction.creates.map_or(BrickSet::NONE, |(gfid, _)| with(gfid));
-        replies.created = created.intersection(replies.succeeded());
-        Ok(())
+        Ok(created.intersection(replies.succeeded()))
     }
 
     /// Blames the bricks that missed the change, and clears the dirty mark. `verdict` is the result of the

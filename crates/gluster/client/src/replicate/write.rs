@@ -37,7 +37,7 @@ fn changed_bytes(request: &Request<'_>) -> Range<u64> {
 impl Replicate {
     /// Runs an operation that changes a file's data within a data transaction, and returns the bricks'
     /// replies. Each attempt is sent only if `precondition` holds then.
-    pub async fn write<'r>(
+    pub(super) async fn write<'r>(
         self: &Arc<Self>,
         (inode, fds): (&Arc<Inode>, &Fds),
         caller: &Caller<'_>,
@@ -85,7 +85,7 @@ impl Replicate {
     }
 
     /// The xdata for WRITE and FSYNC, which asks whether other clients are waiting for the lock.
-    pub fn write_xdata(&self) -> Dict<'static> {
+    pub(super) fn write_xdata(&self) -> Dict<'static> {
         if self.bricks.len() == 1 {
             return Dict::default();
         }

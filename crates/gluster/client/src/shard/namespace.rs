@@ -13,8 +13,9 @@ use super::format::{FILE_SIZE_MAX, Geometry};
 use super::state::{FileState, Storage};
 use crate::errno::optional;
 use crate::inode::{FILE, Handle, Inode};
+use crate::operation::DataChange;
 use crate::shard_names::{MARKER_DIRECTORY, SHARD_DIRECTORY};
-use crate::volume::{DataChange, Expected, Retries, create_or_open};
+use crate::volume::{Expected, Retries, create_or_open};
 use crate::{DirEntry, Errno, Result};
 
 /// How often an unlink restarts because another client has changed its name.

@@ -17,8 +17,9 @@ use super::format::{marker_name, shard_name};
 use super::{ShardedFile, Sharding};
 use crate::errno::optional;
 use crate::inode::{FILE, Inode};
+use crate::operation::DataChange;
 use crate::shard_names::{InternalDirectory, SHARD_DIRECTORY};
-use crate::volume::{ChangeOptions, DataChange, Expected, FileLock};
+use crate::volume::{ChangeOptions, Expected, FileLock};
 use crate::{Errno, LogicalTime, Result, Volume};
 
 /// How often an operation restarts because another client has created or removed a shard.

@@ -12,8 +12,8 @@ use super::shards::{PARALLEL_MAX, all};
 use super::state::{Delayed, FileState, Storage, Unsynced};
 use super::write::BlockChange;
 use super::{ShardedFile, Sharding};
+use crate::operation::DataChange;
 use crate::shard_names::SHARD_DIRECTORY;
-use crate::volume::DataChange;
 use crate::{Errno, Inode, Result, SetAttributes};
 
 /// How long the base file's block count and mtime may lag behind writes to shards.

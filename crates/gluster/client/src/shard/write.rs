@@ -12,8 +12,9 @@ use super::ShardedFile;
 use super::file::SizeLock;
 use super::format::{FILE_SIZE_MAX, Geometry, Piece, indices, pieces};
 use super::shards::{BlockOperation, PARALLEL_MAX, all};
+use crate::operation::DataChange;
 use crate::shard_names::SHARD_DIRECTORY;
-use crate::volume::{ChangeOptions, DataChange, DataTarget, FileLock};
+use crate::volume::{ChangeOptions, DataTarget, FileLock};
 use crate::{Allocation, Errno, Payload, Result, Volume};
 
 /// How far past the expected offset to search for an interrupted append, since other clients may have appended

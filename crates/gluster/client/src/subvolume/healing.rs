@@ -4,15 +4,10 @@
 use std::time::Duration;
 
 use gluster_format::Gfid;
-use gluster_format::fop::{Request, RmDir, Stat};
-use gluster_format::iatt::Iatt;
-use gluster_format::rpc::Caller;
 use uuid::Uuid;
 
-use super::{Dispersed, Subvolume, WHOLE, with_set};
-
-use crate::healer_client::{Dentry, HealerClient};
-use crate::replicate::{Loc, Transaction};
+use super::{Subvolume, with_set};
+use crate::locator::{self, Dentry};
 use crate::{CrawlStats, Errno, HealEntry, Inode, Result};
 
 /// The self-heal of one subvolume. A `brick` is an index within the set.
@@ -98,27 +93,7 @@ impl SubvolumeHealer<'_> {
     pub async fn locate(self, member: usize, gfid: Gfid) -> Option<Dentry> {
         match self.0 {
             Subvolume::Replicated(set) => set.locate(member, gfid).await,
-            Subvolume::Dispersed(it) => HealerClient(it).locate(gfid, |_| false).await,
-        }
-    }
-
-    /// Removes a directory from the members that have it empty and without a gfid.
-    pub async fn remove_half_made_directory(self, caller: &Caller<'_>, parent: Gfid, name: &[u8]) {
-        if let Some(set) = self.0.replicas() {
-            set.remove_half_made_directory(caller, parent, name).await;
-        } else if matches!(self.0.lookup(caller, Loc::Name(parent, name)).await, Err(Errno::NODATA)) {
-            let removal = |_| Request::RmDir(RmDir { parent, name: name.into(), ..RmDir::default() });
-            self.0.call(WHOLE, caller, &[], removal).await;
-        }
-    }
-
-    /// The attributes of an inode that cannot be read, if the cause is a split-brain.
-    pub async fn split_brain_attributes(self, gfid: Gfid) -> Result<Iatt> {
-        match self.0 {
-            Subvolume::Replicated(set) => set.split_brain_attributes(gfid).await,
-            Subvolume::Dispersed(it) => {
-                it.lookup(&Caller::default(), Loc::Inode(gfid)).await.and(Err(Errno::IO))
-            }
+            Subvolume::Dispersed(set) => locator::locate(set, gfid, |_| false).await,
         }
     }
 
@@ -130,16 +105,6 @@ impl SubvolumeHealer<'_> {
     pub async fn prepare_removal(self, file: &Inode, is_replaced: bool) -> Result<()> {
         let Some(set) = self.0.replicas() else { return Ok(()) };
         set.prepare_removal(file, is_replaced).await
-    }
-
-    /// Records that the disconnected bricks have missed a `change` of a directory, which itself changes nothing.
-    pub async fn blame_absent_bricks(self, caller: &Caller<'_>, change: Transaction<'_>) -> Result<()> {
-        let (directory, _) = change.targets[0];
-        if let Some(set) = self.0.disperse_set() {
-            return set.outdate_absent_bricks(directory).await;
-        }
-        let nothing = |_| Request::Stat(Stat { gfid: directory, ..Stat::default() });
-        self.0.transact(caller, change, nothing).await.map(drop)
     }
 
     /// Heals the names in a directory that only some replicas have, although no changelog says so. A disperse set

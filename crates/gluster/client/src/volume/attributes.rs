@@ -2,7 +2,6 @@
 
 use futures_util::future::join_all;
 use gluster_format::ROOT;
-use gluster_format::fop::{Attributes, FSetAttr, FStat, PrePost, Request, SetAttr, Stat};
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::rpc::Caller;
 
@@ -13,7 +12,7 @@ use super::{CTIME, as_directory, merge};
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
 use crate::inode::{Inode, is_link};
-use crate::replicate::{Replies, TransactionType};
+use crate::operation::{Aspect, MetadataLock, MetadataTarget};
 use crate::{Errno, Result};
 
 /// The bits of SETATTR's `valid` mask (`GF_SET_ATTR_*`).
@@ -113,27 +112,13 @@ impl Volume {
     pub(crate) async fn attributes(&self, caller: &Caller<'_>, inode: &Inode) -> Result<Iatt> {
         let ask = async |at: usize| {
             let open = &inode.unlinked_fds();
-            let counter =
-                if inode.is_directory() { TransactionType::Metadata } else { TransactionType::Data };
+            let aspect = if inode.is_directory() { Aspect::Metadata } else { Aspect::Data };
             let gfid = inode.gfid;
-            let request = |member: usize| match open {
-                Some(fds) => Request::FStat(FStat { gfid, fd: fds[member], ..FStat::default() }),
-                None => Request::Stat(Stat { gfid, ..Stat::default() }),
-            };
             let subvolume = &self.subvolumes[at];
-            let (member, answer) = match subvolume.read_from(inode, caller, counter, request).await {
-                Err(Errno::IO)
-                    if gfid == ROOT && subvolume.replicas().is_some_and(|set| set.needs_thin_arbiter()) =>
-                {
-                    // The kernel needs the root's attributes to reach `.meta`, and to unmount.
-                    let up = subvolume.up();
-                    let answer = Box::pin(subvolume.call(up, caller, &[], request)).await.into_best(up)?;
-                    return Ok(answer.body::<Attributes>()?.attributes);
-                }
-                Err(Errno::IO) => return Box::pin(subvolume.healer().split_brain_attributes(gfid)).await,
+            let (member, found) = match subvolume.stat(caller, inode, open.as_ref(), aspect).await {
+                Err(Errno::IO) => return Box::pin(subvolume.stat_unreadable(caller, gfid)).await,
                 answer => answer?,
             };
-            let found = answer.body::<Attributes>()?.attributes;
             if is_link(&found) && self.can_migrate(inode) {
                 // A migration publishes its destination on one replica after the other, and lookups decide when it counts.
                 let copy = Box::pin(self.inode_on(at, gfid).lookup()).await?;
@@ -143,8 +128,8 @@ impl Volume {
                 return Ok(found);
             }
             // That brick has good data but stale metadata, so read mode and owner from another.
-            let answer = Box::pin(subvolume.read(inode, caller, TransactionType::Metadata, request)).await?;
-            let Iatt { mode, uid, gid, .. } = answer.body::<Attributes>()?.attributes;
+            let (_, Iatt { mode, uid, gid, .. }) =
+                Box::pin(subvolume.stat(caller, inode, open.as_ref(), Aspect::Metadata)).await?;
             Ok(Iatt { mode, uid, gid, ..found })
         };
         self.on_all_copies(inode, ask).await
@@ -169,31 +154,19 @@ impl Volume {
         let caller = &volume.with_own_timestamp(caller, if has_owner || *valid == 0 { CTIME } else { 0 });
         let set = async |at: usize, attributes: &Iatt| {
             let open = &inode.unlinked_fds();
-            let request = |member: usize| {
-                let gfid = inode.gfid;
-                let attributes = attributes.clone();
-                let valid = *valid;
-                match open {
-                    Some(fds) => {
-                        let fd = fds[member];
-                        Request::FSetAttr(FSetAttr { gfid, fd, attributes, valid, ..FSetAttr::default() })
-                    }
-                    None => Request::SetAttr(SetAttr { gfid, attributes, valid, ..SetAttr::default() }),
-                }
-            };
             let subvolume = &self.subvolumes[at];
-            let change = volume.metadata_transaction(at, inode.gfid, open.as_ref());
-            let current = inode.readable(at).map_or(BrickSet::NONE, |readable| readable.metadata);
-            let body = |replies: Replies| replies.into_best(current)?.body::<PrePost>();
+            let good = inode.readable(at).map_or(BrickSet::NONE, |readable| readable.metadata);
+            let target = MetadataTarget { fds: open.as_ref(), good, ..MetadataTarget::of(inode.gfid) };
             if !has_owner || !volume.can_migrate(inode) {
-                return body(subvolume.transact(caller, change, request).await?);
+                return subvolume.set_attributes(caller, target, attributes, *valid).await;
             }
             // A chmod would make a migrated source look like the real file. Like a chown, it would also end the
             // mirroring of writes to a destination that some replicas have published.
             let held = Box::pin(volume.lock_outside_switch(inode, at)).await?;
-            let done = subvolume.transact_locked(&held, caller, &change, request).await;
+            let locked = MetadataTarget { lock: MetadataLock::Caller(&held), ..target };
+            let done = Box::pin(subvolume.set_attributes(caller, locked, attributes, *valid)).await;
             subvolume.unlock(held);
-            body(done?)
+            done
         };
         let set_all = async |at: usize| {
             self.subvolumes[at].healer().prepare_metadata_change(inode).await?;
@@ -211,7 +184,7 @@ impl Volume {
             Ok(done.post)
         };
         if inode.is_directory() && volume.is_distributed() {
-            let layout = inode.layout().filter(|_| has_owner);
+            let layout = if has_owner { inode.layout() } else { None };
             // Change the MDS first, which `replicate_from_mds` relies on.
             let first = match layout.as_ref().and_then(|layout| layout.heal_source()) {
                 Some(model) => Some((model, Box::pin(set_all(model)).await)),

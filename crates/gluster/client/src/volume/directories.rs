@@ -6,18 +6,18 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Request, SetXattr};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
 use super::entry_ops::is_directory;
 use super::lookup::is_complete;
+use super::subvolume_inode::dht_caller;
 use super::{DEPTH_MAX, as_directory, merge};
 use crate::disperse::LOST_AND_FOUND;
 use crate::keys::internal_xdata;
 use crate::layout::{LAYOUT, Layout, UNCOMMITTED};
-use crate::replicate::{Loc, Lock, LookupResult};
+use crate::operation::{Loc, LookupResult, MetadataLock, MetadataTarget, XattrChange};
 use crate::{Errno, Inode, Result};
 
 impl Volume {
@@ -192,14 +192,10 @@ impl Volume {
     /// Writes one subvolume's hash range. If the directory `is_in_use`, its entries are locked too, so that
     /// the replicas cannot disagree on whether a create used an outdated layout.
     async fn write_range(&self, at: usize, gfid: Gfid, values: Dict<'static>, is_in_use: bool) -> Result<()> {
-        let request = |_| {
-            Request::SetXattr(SetXattr { gfid, flags: 0, values: values.clone(), xdata: internal_xdata() })
-        };
-        let caller = Caller::default();
-        let mut change = self.metadata_transaction(at, gfid, None);
-        let domain = self.subvolumes[at].name();
-        change.locks.extend(is_in_use.then_some(Lock::Entry { domain, directory: gfid, name: b"" }));
-        self.subvolumes[at].transact(&caller, change, request).await.map(drop)
+        let change = XattrChange::Set { values, flags: 0, xdata: internal_xdata() };
+        let lock = if is_in_use { MetadataLock::OperationWithEntries } else { MetadataLock::Operation };
+        let target = MetadataTarget { lock, ..MetadataTarget::of(gfid) };
+        self.subvolumes[at].change_xattrs(&Caller::default(), target, &change).await.map(drop)
     }
 
     /// Heals a directory and its ancestors, from the top down, so that they exist on all subvolumes.
@@ -250,15 +246,17 @@ impl Volume {
     /// Makes a directory's entries durable on all connected bricks that have it. Upstream's bricks acknowledge this
     /// without flushing.
     pub(crate) async fn flush_directory(&self, gfid: Gfid) -> Result<()> {
-        let sync = |at| self.inode_on(at, gfid).sync_directory_on_each(gfid);
-        let outcomes = join_all((0..self.subvolumes.len()).map(sync)).await;
-        for (subvolume, all) in self.subvolumes.iter().zip(outcomes) {
-            let all: Vec<_> = all.into_iter().map(crate::errno::optional).collect();
-            let flushed = (0..all.len()).filter(|member| all[*member] == Ok(Some(()))).collect();
+        let caller = &dht_caller();
+        let outcomes = join_all(self.subvolumes.iter().map(|it| it.sync_directory(caller, gfid))).await;
+        for (subvolume, flushed) in self.subvolumes.iter().zip(outcomes) {
             // A replica whose disk has failed counts as one that is down.
-            if !subvolume.has_quorum(flushed) {
-                let counts = |done: &Result<_>| *done != Err(Errno::NOTCONN) || !subvolume.is_connected();
-                all.into_iter().filter(counts).try_for_each(|done| done.map(drop))?;
+            if !subvolume.has_quorum(flushed.succeeded()) {
+                let counts = |errno: &Errno| match *errno {
+                    Errno::NOENT | Errno::STALE => false,
+                    Errno::NOTCONN => !subvolume.is_connected(),
+                    _ => true,
+                };
+                flushed.errors().find(counts).map_or(Ok(()), Err)?;
             }
         }
         Ok(())

@@ -15,7 +15,8 @@ use super::rename::HashedEntry;
 use super::subvolume_inode::{SubvolumeInode, dht_caller};
 use crate::errno::{ensure, optional};
 use crate::layout::RENAME;
-use crate::replicate::{Loc, Lock, LookupResult};
+use crate::lock::Lock;
+use crate::operation::{Loc, LookupResult};
 use crate::{Errno, Inode, Result};
 
 /// The lock domain that serializes directory renames between different parents, like Linux's

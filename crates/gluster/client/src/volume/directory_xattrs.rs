@@ -11,7 +11,7 @@ use super::subvolume_inode::Xattrs;
 use crate::Result;
 use crate::errno::optional;
 use crate::layout::{Layout, MDS};
-use crate::replicate::LookupResult;
+use crate::operation::LookupResult;
 
 impl Volume {
     /// Records on the MDS, subvolume `mds`, that another subvolume has missed a change of the xattrs.

@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use gluster_format::ROOT;
-use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Request, StatFs, StatFsOf};
-use gluster_format::quota::IGNORE_DEEM_STATFS;
+use gluster_format::fop::StatFs;
 use gluster_format::rpc::Caller;
 use parking_lot::Mutex;
 
@@ -78,11 +76,9 @@ impl Space<'_> {
     pub(super) async fn measure(self, at: usize) -> Option<Usage> {
         let subvolume = &self.subvolumes[at];
         // A limit on the root is the same on every subvolume, and says nothing about their disks.
-        let xdata = Dict::from_iter([(IGNORE_DEEM_STATFS.as_bytes(), Value::Int(1))]);
-        let request = |_| Request::StatFs(StatFsOf { gfid: ROOT, xdata: xdata.clone() });
-        let replies = subvolume.call(subvolume.data_members(), &Caller::default(), &[], request).await;
-        let bricks = replies.successes().filter_map(|(_, answer)| {
-            let StatFs { frsize, blocks, bavail, files, ffree, .. } = answer.body::<StatFs>().ok()?;
+        let copies = subvolume.capacities(&Caller::default(), ROOT, true).await;
+        let bricks = copies.successes().map(|(_, capacity)| {
+            let StatFs { frsize, blocks, bavail, files, ffree, .. } = capacity.statfs;
             let total_bytes = blocks.saturating_mul(frsize);
             let free_bytes = bavail.saturating_mul(frsize);
             let spare_bytes = free_bytes.saturating_sub(self.options.min_free_disk.of(total_bytes));
@@ -91,7 +87,7 @@ impl Space<'_> {
                 0 => u64::MAX,
                 _ => ffree.saturating_sub(self.options.min_free_inodes.of(files)),
             };
-            Some(Usage { total_bytes, free_bytes, spare_bytes, spare_inodes })
+            Usage { total_bytes, free_bytes, spare_bytes, spare_inodes }
         });
         bricks.min_by_key(|usage| usage.free_bytes)
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{ANONYMOUS_FD, Create, Created, Link, Linked, MkNod, Request, SymLink};
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::{CREATION_FLAGS, O_EXCL, O_TRUNC, OpenFlags};
 use gluster_format::rpc::Caller;
@@ -12,12 +11,11 @@ use gluster_format::rpc::Caller;
 use super::Volume;
 use super::lookup::ATTEMPTS_MAX;
 use super::rename::HashedEntry;
-use super::{ATIME, CTIME, DataChange, MTIME, PARENT_TIMES};
-use crate::brick_set::BrickSet;
+use super::{ATIME, CTIME, MTIME, PARENT_TIMES};
 use crate::errno::optional;
-use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, SYMBOLIC_LINK, kind};
+use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, kind};
 use crate::layout::{LAYOUT, Layout};
-use crate::replicate::{Loc, Replies, Transaction};
+use crate::operation::{CreatedFile, DataChange, Loc, MadeInode, NewEntry, NewFile, NewInode};
 use crate::{Errno, Result};
 
 pub const GFID_REQUEST_KEY: &str = "gfid-req";
@@ -28,6 +26,7 @@ const PARENT_CHECK_KEY: &str = "glusterfs.preop.parent.key";
 pub(super) const FORCE_REPLACE_KEY: &str = "force-replace";
 
 pub(super) const LINK_MODE: u32 = 0o101_000;
+pub(super) const LINK_FILE: NewInode<'_> = NewInode::Node { mode: LINK_MODE, umask: 0, dev: 0 };
 
 impl Volume {
     /// The xdata for CREATE and MKDIR: the new gfid, and the hash range that the brick should verify. Other
@@ -41,21 +40,15 @@ impl Volume {
         xdata
     }
 
-    /// An entry transaction for a name that is to lead to the inode `creates`, with its file type. Heals the name first
-    /// if the directory's good copies are no quorum: new replicas would accept a name that exists.
-    pub(super) async fn creating_transaction<'v>(
-        &'v self,
-        at: usize,
-        (parent, name): (Gfid, &'v [u8]),
-        creates: (Gfid, u32),
-    ) -> Transaction<'v> {
+    /// Heals a name that is about to be created, if the directory's good copies are no quorum: new replicas would accept a
+    /// name that exists.
+    pub(super) async fn prepare_name(&self, at: usize, (parent, name): (Gfid, &[u8])) {
         let subvolume = &self.subvolumes[at];
         let readable = self.inodes.find(&parent).and_then(|parent| parent.readable(at));
         if readable.is_some_and(|readable| !subvolume.has_quorum(readable.data)) {
             // Usually the name does not exist.
             let _ = Box::pin(subvolume.lookup(&Caller::default(), Loc::Name(parent, name))).await;
         }
-        Transaction { creates: Some(creates), ..self.entry_transaction(at, parent, name) }
     }
 
     pub(crate) async fn create(
@@ -100,84 +93,70 @@ impl Volume {
         extra: &Dict<'static>,
     ) -> Result<(Arc<Handle>, Iatt)> {
         let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
-        let request = |name: &'n [u8], xdata: &Dict<'static>| {
-            let parent = parent.gfid;
-            let name = name.into();
-            let flags = flags | O_EXCL;
-            Request::Create(Create { parent, flags, mode, umask, name, xdata: xdata.clone() })
+        let file = NewFile { flags: flags | O_EXCL, mode, umask };
+        let create = |at: usize, entry: NewEntry<'n>| async move {
+            self.subvolumes[at].create(caller, &entry, file).await
         };
-        let (at, replies) = self.create_entry(caller, parent, (name, FILE), true, extra, request).await?;
-        let mut fds = vec![ANONYMOUS_FD; self.subvolumes[at].member_count()];
-        for (member, answer) in replies.successes() {
-            fds[member] = answer.body::<Created>()?.fd as i64;
-        }
-        let made = replies.created;
-        let connected = replies.connected.clone().ok_or(Errno::NOTCONN)?;
-        let best = replies.into_best(BrickSet::NONE)?;
-        let attributes = best.body::<Created>()?.attributes;
-        let inode = self.register_new_inode(at, &attributes, made);
+        let (at, created) = self.create_entry(caller, parent, (name, FILE), true, extra, create).await?;
+        let CreatedFile { inode: MadeInode { attributes, good }, fds, connected } = created;
+        let inode = self.register_new_inode(at, &attributes, good);
         Ok((Handle::new(inode, (caller, flags), Fds::new(at, fds), connected), attributes))
     }
 
     /// Bricks store the xattrs in `extra` on the new inode.
-    pub(crate) async fn mknod<'n>(
+    pub(crate) async fn mknod(
         &self,
         caller: &Caller<'_>,
         parent: &Inode,
-        name: &'n [u8],
+        name: &[u8],
         dev: u64,
         (mode, umask): (u32, u32),
         extra: &Dict<'static>,
     ) -> Result<(Arc<Inode>, Iatt)> {
-        let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
-        let request = |name: &'n [u8], xdata: &Dict<'static>| {
-            let parent = parent.gfid;
-            let name = name.into();
-            Request::MkNod(MkNod { parent, dev, mode, umask, name, xdata: xdata.clone() })
-        };
-        let made = self.create_entry(caller, parent, (name, kind(mode)), false, extra, request).await?;
-        self.register_created(made)
+        self.make_inode(caller, parent, name, NewInode::Node { mode, umask, dev }, extra).await
     }
 
-    pub(crate) async fn symlink<'n>(
+    pub(crate) async fn symlink(
+        &self,
+        caller: &Caller<'_>,
+        parent: &Inode,
+        name: &[u8],
+        target: &[u8],
+        umask: u32,
+        extra: &Dict<'static>,
+    ) -> Result<(Arc<Inode>, Iatt)> {
+        self.make_inode(caller, parent, name, NewInode::SymbolicLink { target, umask }, extra).await
+    }
+
+    async fn make_inode<'n>(
         &self,
         caller: &Caller<'_>,
         parent: &Inode,
         name: &'n [u8],
-        target: &'n [u8],
-        umask: u32,
+        inode: NewInode<'_>,
         extra: &Dict<'static>,
     ) -> Result<(Arc<Inode>, Iatt)> {
         let caller = &self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
-        let request = |name: &'n [u8], xdata: &Dict<'static>| {
-            let parent = parent.gfid;
-            let name = name.into();
-            let target = target.into();
-            Request::SymLink(SymLink { parent, name, umask, target, xdata: xdata.clone() })
+        let make = |at: usize, entry: NewEntry<'n>| async move {
+            self.subvolumes[at].make_inode(caller, &entry, inode).await
         };
-        let made = self.create_entry(caller, parent, (name, SYMBOLIC_LINK), false, extra, request).await?;
-        self.register_created(made)
-    }
-
-    fn register_created(&self, (at, replies): (usize, Replies)) -> Result<(Arc<Inode>, Iatt)> {
-        let made = replies.created;
-        let answer = replies.into_best(BrickSet::NONE)?;
-        let attributes = answer.body::<Linked>()?.attributes;
-        Ok((self.register_new_inode(at, &attributes, made), attributes))
+        let (at, MadeInode { attributes, good }) =
+            self.create_entry(caller, parent, (name, inode.kind()), false, extra, make).await?;
+        Ok((self.register_new_inode(at, &attributes, good), attributes))
     }
 
     /// Creates a non-directory on the subvolume that the layout and free space select. If `is_checked` is
     /// true, the brick compares layouts and refuses an outdated one; the layout is then reread and the create
     /// retried.
-    async fn create_entry<'r>(
+    async fn create_entry<'r, T, F: Future<Output = Result<T>>>(
         &self,
         caller: &Caller<'_>,
         parent: &Inode,
         (name, kind): (&'r [u8], u32),
         is_checked: bool,
         extra: &Dict<'static>,
-        request: impl Fn(&'r [u8], &Dict<'static>) -> Request<'r>,
-    ) -> Result<(usize, Replies)> {
+        create: impl Fn(usize, NewEntry<'r>) -> F,
+    ) -> Result<(usize, T)> {
         let placed = if is_checked { self.explicit_placement(name) } else { None };
         let name = placed.map_or(name, |(name, _)| name);
         let mut layout = self.layout(caller, parent).await?;
@@ -196,11 +175,11 @@ impl Volume {
             xdata
                 .pairs
                 .extend(extra.pairs.iter().filter(|(key, _)| **key != *GFID_REQUEST_KEY.as_bytes()).cloned());
-            let change = self.creating_transaction(at, (parent.gfid, name), (gfid, kind)).await;
-            let create = self.subvolumes[at].transact(caller, change, |_| request(name, &xdata));
+            self.prepare_name(at, (parent.gfid, name)).await;
+            let create = create(at, NewEntry::new((parent.gfid, name), gfid, xdata));
             let entry = HashedEntry { parent: parent.gfid, name, hashed };
             match self.create_link_file_at(entry, &layout, gfid, at, is_checked, create).await {
-                Ok(replies) => return Ok((at, replies)),
+                Ok(made) => return Ok((at, made)),
                 Err(Errno::IO | Errno::AGAIN) => layout = self.newer_layout(caller, parent, &layout).await?,
                 Err(errno) => return Err(errno),
             }
@@ -249,11 +228,7 @@ impl Volume {
         xdata: &Dict<'static>,
     ) -> Result<Iatt> {
         let caller = self.with_timestamp(caller, CTIME | PARENT_TIMES);
-        let request =
-            |_| Request::Link(Link { gfid, new_parent, new_name: name.into(), xdata: xdata.clone() });
-        let change = self.entry_transaction(at, new_parent, name);
-        let replies = self.subvolumes[at].transact(&caller, change, request).await?;
-        Ok(replies.into_best(BrickSet::NONE)?.body::<Linked>()?.attributes)
+        self.subvolumes[at].link(&caller, &NewEntry::new((new_parent, name), gfid, xdata.clone())).await
     }
 }
 

@@ -16,8 +16,8 @@ use gluster_format::rpc::Caller;
 use super::Volume;
 use super::subvolume_inode::dht_caller;
 use crate::errno::optional;
-use crate::lock_request::LockStep;
-use crate::replicate::Loc;
+use crate::lock::LockStep;
+use crate::operation::Loc;
 use crate::{Errno, Payload, RawReply, Result};
 
 const DOMAIN: &[u8] = b"lockstep.exclusive";

@@ -3,8 +3,6 @@
 //! open.
 
 use gluster_format::Gfid;
-use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{FXattrOp, Reply, Request, Values, XattrOp};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -12,15 +10,9 @@ use super::Volume;
 use super::lookup::ATTEMPTS_MAX;
 use crate::errno::{ensure, optional};
 use crate::inode::{Fds, Inode, RequestedXattrs};
-use crate::replicate::{HeldLocks, Loc, Lock, LookupResult};
+use crate::lock::{HeldLocks, Lock};
+use crate::operation::{CounterUpdate, Loc, LookupResult, MetadataLock, MetadataTarget};
 use crate::{Errno, LogicalTime, Result};
-
-/// The XATTROP operation that adds arrays of big-endian 64-bit numbers (`GF_XATTROP_ADD_ARRAY64`).
-const ADD_ARRAY64: u32 = 1;
-/// The XATTROP operation that replaces a value (`GF_XATTROP_GET_AND_SET`).
-const GET_AND_SET: u32 = 4;
-/// The xdata key that makes XATTROP return the file's mode, which reveals a migration (`DHT_MODE_IN_XDATA_KEY`).
-const WITH_MODE: &str = "dht-get-mode-in-xattr";
 
 /// What a name must refer to for an unlink or rename to proceed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -189,9 +181,7 @@ impl Volume {
     }
 
     /// Updates the requested xattr `key`, an array of 64-bit counters, in a metadata transaction. `update`
-    /// computes the new counters from what the replicas have. Each replica is sent the difference to its own
-    /// value, so replicas that differed agree afterwards, and an upstream client's concurrent XATTROP on a
-    /// single brick, which takes no lock, is not lost. A disperse set is sent the new value instead.
+    /// computes the new counters from what the copies have.
     /// `seen` is a recent inspection of the file.
     pub(crate) async fn update_counters<const N: usize>(
         &self,
@@ -206,7 +196,7 @@ impl Volume {
             let held = if fds.is_none() && self.can_migrate(inode) {
                 Box::pin(self.lock_outside_switch(inode, at)).await?
             } else {
-                self.subvolumes[at].lock(self.metadata_transaction(at, gfid, fds).locks).await?
+                self.subvolumes[at].lock_metadata(gfid, fds).await?
             };
             let change = async {
                 let found = self.lookup_file(at, gfid, fds).await?;
@@ -232,7 +222,7 @@ impl Volume {
         gfid: Gfid,
         counters: (&str, [u64; N]),
     ) -> Result<()> {
-        let held = self.subvolumes[to].lock(self.metadata_transaction(to, gfid, None).locks).await?;
+        let held = self.subvolumes[to].lock_metadata(gfid, None).await?;
         let change = async {
             self.set_counters((to, &held), None, self.lookup_file(to, gfid, None).await?, counters).await
         };
@@ -251,40 +241,9 @@ impl Volume {
         (key, new): (&str, [u64; N]),
     ) -> Result<Iatt> {
         ensure(!found.readable.is_split_brain(), Errno::IO)?;
-        // A disperse set may settle on another value than it has shown, so a difference could overshoot.
-        let flags = if self.subvolumes[at].hides_bricks() { GET_AND_SET } else { ADD_ARRAY64 };
-        let difference = |old: Option<&[u8]>| -> Vec<u8> {
-            let old = old.filter(|_| flags == ADD_ARRAY64);
-            let old = old.unwrap_or_default().as_chunks().0.iter().map(|word| u64::from_be_bytes(*word));
-            let pairs = new.iter().zip(old.chain(std::iter::repeat(0)));
-            pairs.flat_map(|(new, old)| new.wrapping_sub(old).to_be_bytes()).collect()
-        };
-        let differences: Vec<(usize, Vec<u8>)> =
-            found.requested.all_values(key).map(|(member, old)| (member, difference(old))).collect();
-        // A disperse set does not show the bricks that an interrupted update has missed.
-        if flags == ADD_ARRAY64
-            && found.requested.is_complete()
-            && differences.iter().flat_map(|it| &it.1).all(|byte| *byte == 0)
-        {
-            return Ok(found.attributes);
-        }
-        let gfid = found.attributes.gfid;
-        let first = differences.first().ok_or(Errno::IO)?;
-        let request = |member: usize| {
-            // A replica that did not answer the lookup fails this call too, and is blamed.
-            let (_, difference) = differences.iter().find(|(other, _)| *other == member).unwrap_or(first);
-            let values: Dict<'_> = Dict::from_iter([(key.as_bytes(), Value::Binary(difference.into()))]);
-            let xdata: Dict<'_> = Dict::from_iter([(WITH_MODE.as_bytes(), Value::Int(1))]);
-            match fds {
-                Some(fds) => Request::FXattrOp(FXattrOp { gfid, fd: fds[member], flags, values, xdata }),
-                None => Request::XattrOp(XattrOp { gfid, flags, values, xdata }),
-            }
-        };
-        let change = self.metadata_transaction(at, gfid, fds);
-        let replies = self.subvolumes[at].transact_locked(held, &Caller::default(), &change, request).await?;
-        let answer = replies.into_best(found.readable.metadata)?;
-        let reply: Reply<'_, Values<'_>> = answer.decode()?.0;
-        let mode = reply.xdata.number(WITH_MODE).map_or(found.attributes.mode, |mode| mode as u32);
-        Ok(Iatt { mode, ..found.attributes })
+        let lock = MetadataLock::Caller(held);
+        let good = found.readable.metadata;
+        let target = MetadataTarget { fds, lock, good, ..MetadataTarget::of(found.attributes.gfid) };
+        self.subvolumes[at].set_counters(target, CounterUpdate { key, new: &new, found: &found }).await
     }
 }

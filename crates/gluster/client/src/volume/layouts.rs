@@ -2,7 +2,6 @@
 
 use gluster_format::brick::MDATA;
 use gluster_format::dict::Value;
-use gluster_format::fop::{MkDir, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, ROOT};
 use uuid::Uuid;
@@ -13,9 +12,8 @@ use super::lookup::ATTEMPTS_MAX;
 use super::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller};
 use super::{SetAttributes, Volume};
 use crate::errno::{ensure, optional};
-use crate::inode::DIRECTORY;
 use crate::layout::{HashRange, LAYOUT, Layout, UNCOMMITTED};
-use crate::replicate::LookupResult;
+use crate::operation::{LookupResult, NewInode};
 use crate::{Errno, Result};
 
 impl Volume {
@@ -149,8 +147,7 @@ impl Volume {
                 let part =
                     HashRange { commit: layout.commit().unwrap_or(UNCOMMITTED), ..HashRange::default() };
                 xdata.push(LAYOUT.as_bytes(), Value::Binary(part.encode().to_vec().into()));
-                let request = MkDir { parent, mode, umask: 0, name: name.into(), xdata };
-                match copy.create(parent, name, DIRECTORY, Request::MkDir(request)).await {
+                match copy.make((parent, name), NewInode::Directory { mode, umask: 0 }, xdata).await {
                     Err(Errno::EXIST) if copy.has_name(parent, name).await? => continue,
                     Err(Errno::EXIST) => return Err(Errno::AGAIN),
                     made => made?,

@@ -5,21 +5,20 @@ use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::dict::Value;
-use gluster_format::fop::{MkNod, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
-use super::entry_ops::{FORCE_REPLACE_KEY, LINK_MODE, gfid_xdata};
+use super::entry_ops::{FORCE_REPLACE_KEY, LINK_FILE, gfid_xdata};
 use super::lookup::{ATTEMPTS_MAX, data_file_among};
 use super::rename::HashedEntry;
 use super::subvolume_inode::dht_caller;
 use super::{ATIME, CTIME, MTIME, PARENT_TIMES};
 use crate::errno::optional;
-use crate::inode::{FILE, Inode};
+use crate::inode::Inode;
 use crate::keys::{INTERNAL_FOP_KEY, ONLY_CLOSED, ONLY_LINK_FILE, internal_xdata};
 use crate::layout::{LINK, Layout};
-use crate::replicate::Loc;
+use crate::operation::{Loc, NewEntry};
 use crate::{Errno, Result};
 
 impl Volume {
@@ -203,13 +202,9 @@ impl Volume {
         xdata.push(LINK.as_bytes(), Value::text(self.subvolumes[cached].name()));
         // The caller owns the link file, so that the caller can rename it in a sticky directory.
         let caller = self.with_timestamp(caller, CTIME | MTIME | ATIME | PARENT_TIMES);
-        let request = |_| {
-            let name = name.into();
-            let xdata = xdata.clone();
-            Request::MkNod(MkNod { parent, mode: LINK_MODE, name, xdata, ..MkNod::default() })
-        };
-        let change = self.creating_transaction(hashed, (parent, name), (gfid, FILE)).await;
-        match self.subvolumes[hashed].transact(&caller, change, request).await {
+        self.prepare_name(hashed, (parent, name)).await;
+        let entry = NewEntry::new((parent, name), gfid, xdata);
+        match self.subvolumes[hashed].make_inode(&caller, &entry, LINK_FILE).await {
             Err(Errno::EXIST) if self.inode_on(hashed, gfid).has_name(parent, name).await? => Ok(()),
             made => made.map(drop),
         }

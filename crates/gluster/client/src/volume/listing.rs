@@ -5,10 +5,6 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use futures_util::lock::Mutex;
 use gluster_format::Gfid;
-use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{
-    Entry, EntryPlus, Listing as Entries, OpenDir, OpenedFd, ReadDir, Release, Request,
-};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -16,16 +12,14 @@ use super::Volume;
 use super::entry_ops::is_directory;
 use super::listing_dedup::ListingDedup;
 use super::lookup::data_file_among;
-use super::rebalance::RECORD;
 use super::subvolume_inode::dht_caller;
-use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::inode::{Inode, RequestedXattrs, is_link};
-use crate::layout::{LINK, Layout};
-use crate::replicate::{ANONYMOUS_INODE_DIR_PREFIX, Loc, TransactionType};
+use crate::layout::Layout;
+use crate::operation::{ListedEntry, Loc};
+use crate::replicate::ANONYMOUS_INODE_DIR_PREFIX;
+use crate::subvolume::OpenDirectory;
 use crate::{CachedDirEntry, Errno, Result};
-
-const READDIR_BYTES: u32 = 128 << 10;
 
 pub(super) const DT_DIR: u32 = 4;
 
@@ -83,9 +77,7 @@ impl DirStream {
 #[derive(Debug, Default)]
 pub(super) struct Cursor {
     subvolume: usize,
-    open: Option<OpenCopy>,
-    /// For the next request to the replica that is being read.
-    offset: u64,
+    open: Option<OpenDirectory>,
     /// The number of the first entry of `batch`.
     first: u64,
     batch: Vec<DirEntry>,
@@ -99,15 +91,6 @@ pub(super) struct Cursor {
     insists_on_names: bool,
     /// Why entries are missing. It is reported in place of the end of the directory.
     failure: Option<Errno>,
-}
-
-/// The replica that is being read.
-#[derive(Clone, Copy, Debug)]
-struct OpenCopy {
-    member: usize,
-    fd: i64,
-    /// The connection on which `fd` is valid. A later one may give the number to another directory.
-    connection: Option<u32>,
 }
 
 impl Cursor {
@@ -142,7 +125,7 @@ impl Volume {
     ) -> Result<bool> {
         let mut cursor = listing.cursor.lock().await;
         if number < cursor.first || number == 0 {
-            self.close_cursor(&listing.directory, &mut cursor);
+            self.close_cursor(&mut cursor);
             *cursor = Cursor { wants_only_names: cursor.wants_only_names, ..Cursor::default() };
         }
         let layout = self.layout(caller, &listing.directory).await?;
@@ -163,21 +146,13 @@ impl Volume {
 
     pub(crate) async fn close_directory(&self, listing: &DirStream) {
         let mut cursor = listing.cursor.lock().await;
-        self.close_cursor(&listing.directory, &mut cursor);
+        self.close_cursor(&mut cursor);
     }
 
-    pub(super) fn close_cursor(&self, directory: &Inode, cursor: &mut Cursor) {
-        if let Some(OpenCopy { member, fd, connection }) = cursor.open.take()
-            && (self.subvolumes[cursor.subvolume].hides_bricks()
-                || connection == self.connection_to(cursor.subvolume, member))
-        {
-            let request = |_| Request::ReleaseDir(Release { gfid: directory.gfid, fd, ..Release::default() });
-            self.subvolumes[cursor.subvolume].send(BrickSet::one(member), &Caller::default(), request);
+    pub(super) fn close_cursor(&self, cursor: &mut Cursor) {
+        if let Some(open) = cursor.open.take() {
+            self.subvolumes[cursor.subvolume].close_directory(open);
         }
-    }
-
-    fn connection_to(&self, at: usize, member: usize) -> Option<u32> {
-        self.subvolumes[at].snapshot_connections().connections[member]
     }
 
     /// Loads the next batch of visible entries. Returns false at the end of the directory.
@@ -213,7 +188,7 @@ impl Volume {
                 }
                 Ok(None) => {}
                 Err(errno) if errno == Errno::NOTCONN || cursor.open.is_some() => {
-                    self.close_cursor(directory, cursor);
+                    self.close_cursor(cursor);
                     cursor.failure = Some(errno);
                 }
                 // A new subvolume does not have every directory yet.
@@ -221,7 +196,6 @@ impl Volume {
                 Err(errno) => return Err(errno),
             }
             cursor.subvolume += 1;
-            cursor.offset = 0;
             cursor.open = None;
             cursor.cached_up_to.clear();
             if self.is_distributed()
@@ -263,9 +237,9 @@ impl Volume {
         if std::mem::take(&mut cursor.was_last) {
             return Ok(None);
         }
-        let replicas = self.subvolumes[at].replicas();
-        let Some(set) = replicas.filter(|_| cursor.open.is_none() && !self.lists_bare(cursor)) else {
-            return self.fetch_batch(caller, directory, cursor).await;
+        let set = match self.subvolumes[at].replicas() {
+            Some(set) if cursor.open.is_none() && !self.lists_bare(cursor) => set,
+            _ => return self.fetch_batch(caller, directory, cursor).await,
         };
         if at == 0 && cursor.cached_up_to.is_empty() {
             let sets = self.replica_sets();
@@ -305,65 +279,30 @@ impl Volume {
         cursor: &mut Cursor,
     ) -> Result<Option<Vec<DirEntry>>> {
         let at = cursor.subvolume;
-        let gfid = directory.gfid;
         let subvolume = &self.subvolumes[at];
-        let OpenCopy { member, fd, .. } = match cursor.open {
-            Some(open) if open.connection != self.connection_to(at, open.member) => {
-                return Err(Errno::NOTCONN);
-            }
-            Some(open) => open,
-            None => {
-                let request = |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() });
-                let (member, answer) =
-                    subvolume.read_from(directory, caller, TransactionType::Data, request).await?;
-                let fd = answer.body::<OpenedFd>()?.fd;
-                *cursor.open.insert(OpenCopy { member, fd, connection: self.connection_to(at, member) })
-            }
-        };
         let is_bare = self.lists_bare(cursor);
-        let request = |_| {
-            let read = ReadDir { gfid, fd, offset: cursor.offset, size: READDIR_BYTES, ..ReadDir::default() };
-            if is_bare {
-                return Request::ReadDir(read);
-            }
-            let keys = [LINK, RECORD].iter().chain(subvolume.requested_xattrs());
-            let xdata: Dict<'_> = keys.map(|key| (key.as_bytes(), Value::Uint(256))).collect();
-            Request::ReadDirP(ReadDir { xdata, ..read })
+        let open = match &mut cursor.open {
+            Some(open) => open,
+            closed => closed.insert(subvolume.open_directory(caller, directory).await?),
         };
-        let one = BrickSet::one(member);
-        let answer = subvolume.call(one, caller, &[], request).await.into_best(one)?;
-        let entries: Vec<EntryPlus<'_>> = if is_bare {
-            let widen = |Entry { ino, offset, length, kind, name }| EntryPlus {
-                ino,
-                offset,
-                length,
-                kind,
-                name,
-                ..EntryPlus::default()
-            };
-            answer.body::<Entries<Entry<'_>>>()?.0.into_iter().map(widen).collect()
-        } else {
-            answer.body::<Entries<EntryPlus<'_>>>()?.0
-        };
-        let Some(last) = entries.last() else {
-            self.close_cursor(directory, cursor);
+        let entries = subvolume.read_directory(caller, open, is_bare).await?;
+        if entries.is_empty() {
+            self.close_cursor(cursor);
             return Ok(None);
-        };
-        cursor.offset = last.offset;
-        let named = |entry: EntryPlus<'_>| DirEntry {
-            name: entry.name.to_vec(),
+        }
+        let named = |entry: ListedEntry| DirEntry {
+            name: entry.name,
             kind: entry.kind,
             is_bare,
-            is_link: is_link(&entry.attributes) && entry.values.contains(LINK),
-            is_in_migration: entry.values.contains(RECORD)
-                || entry.values.contains(LINK) && !is_link(&entry.attributes),
-            requested: RequestedXattrs::new(subvolume.requested_xattrs(), [(member, &entry.values)], false),
+            is_link: is_link(&entry.attributes) && entry.has_link_to,
+            is_in_migration: entry.has_migration_record || entry.has_link_to && !is_link(&entry.attributes),
+            requested: entry.requested,
             attributes: entry.attributes,
             at,
             ..DirEntry::default()
         };
         // The cache may have ended in the middle of the listing.
-        let rest = entries.into_iter().filter(|entry| *entry.name > *cursor.cached_up_to);
+        let rest = entries.into_iter().filter(|entry| entry.name > cursor.cached_up_to);
         Ok(Some(rest.map(named).collect()))
     }
 
@@ -387,7 +326,7 @@ impl Volume {
         let mut cursor = Cursor::on(at);
         while let Some(names) = self.fetch_batch(&dht_caller(), directory, &mut cursor).await? {
             if !names.iter().all(DirEntry::is_dot) {
-                self.close_cursor(directory, &mut cursor);
+                self.close_cursor(&mut cursor);
                 return Ok(false);
             }
         }
@@ -418,7 +357,7 @@ impl Volume {
             while let Some(names) = self.next_batch(caller, directory, &mut cursor).await? {
                 let mut rest = names.into_iter().filter(|named| !named.is_dot()).peekable();
                 if rest.peek().is_some_and(|named| !named.is_link) {
-                    self.close_cursor(directory, &mut cursor);
+                    self.close_cursor(&mut cursor);
                     return Err(Errno::NOTEMPTY);
                 }
                 links.extend(rest);

@@ -14,7 +14,7 @@ use super::migration::is_phase_one;
 use super::rename::HashedEntry;
 use super::subvolume_inode::dht_caller;
 use crate::errno::{ensure, optional};
-use crate::replicate::{Loc, LookupResult};
+use crate::operation::{Loc, LookupResult};
 use crate::shard_names::reserved_gfid;
 use crate::{Errno, Inode, Result};
 
@@ -193,17 +193,19 @@ impl Volume {
                 }
                 let new_gfid = || reserved_gfid(parent, name).unwrap_or_else(|| volume.transport.new_gfid());
                 let gfid = *directory.get_or_insert_with(new_gfid);
-                let request = |_| Loc::Name(parent, name).request(gfid_xdata(gfid));
                 // A disconnected replica may have assigned a gfid already.
                 let subvolume = &self.subvolumes[at];
                 if subvolume.has_member_down() {
                     return Err(Errno::NOTCONN);
                 }
                 if is_elsewhere {
-                    subvolume.healer().remove_half_made_directory(&dht_caller(), parent, name).await;
+                    subvolume.remove_half_made_directory(&dht_caller(), parent, name).await;
                 }
                 let connected = subvolume.snapshot_connections().still_connected();
-                let assign = async { drop(subvolume.call(connected, &dht_caller(), &[], request).await) };
+                let assign = async {
+                    let place = Loc::Name(parent, name);
+                    subvolume.describe_copies(connected, &dht_caller(), place, &gfid_xdata(gfid)).await;
+                };
                 match subvolume.replicas().filter(|set| set.replica_count() > 1) {
                     Some(set) => Box::pin(set.adopt_name((parent, name), gfid, assign)).await?,
                     None => assign.await,
@@ -233,13 +235,12 @@ impl Volume {
         Box::pin(self.is_presumed_absent(caller, parent, name)).await.then_some(true).ok_or(Errno::NOTCONN)
     }
 
-    /// Blames disconnected bricks for a name, with an entry transaction that changes nothing. Such a brick
+    /// Blames disconnected bricks for a name, without changing anything. Such a brick
     /// may have accepted a create under the previous layout that the others refused, and self-heal would
     /// spread that file although the name now belongs to another subvolume. An empty name stands for all.
     pub(crate) async fn blame_disconnected_bricks(&self, parent: Gfid, name: &[u8]) -> Result<()> {
-        for (at, subvolume) in self.subvolumes.iter().enumerate().filter(|(_, it)| !it.has_all_bricks()) {
-            let change = self.entry_transaction(at, parent, name);
-            optional(subvolume.healer().blame_absent_bricks(&dht_caller(), change).await)?;
+        for subvolume in self.subvolumes.iter().filter(|it| !it.has_all_bricks()) {
+            optional(subvolume.blame_absent_bricks(&dht_caller(), parent, name).await)?;
         }
         Ok(())
     }

@@ -4,40 +4,28 @@
 //! becomes a link file (phase 2) and is then removed.
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::Reply;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
-use super::rebalance::RECORD;
 use super::rename::FILE_MIGRATE_DOMAIN;
 use crate::errno::{ensure, optional};
 use crate::inode::{FILE, Inode, is_link, kind};
-use crate::replicate::{HeldLocks, Loc, Lock, Replies};
+use crate::keys::WITH_ATTRIBUTES;
+use crate::layout::MIGRATION_RECORD;
+use crate::lock::{HeldLocks, Lock};
+use crate::operation::Loc;
 use crate::{Errno, Result};
 
 /// The set-group-ID and sticky bits, which together mark a file in phase 1 of a migration
 /// (`IS_DHT_MIGRATION_PHASE1`).
 pub(super) const PHASE_ONE_BITS: u32 = 0o3000;
 
-/// The xdata key that makes SETXATTR and REMOVEXATTR return the attributes, which reveal a migration
-/// (`DHT_IATT_IN_XDATA_KEY`).
-const WITH_ATTRIBUTES: &str = "dht-get-iatt-in-xattr";
 /// The most consecutive migrations of one file that a pin waits for.
 const PIN_ATTEMPTS: usize = 8;
 
 pub(super) const fn is_phase_one(attributes: &Iatt) -> bool {
     kind(attributes.mode) == FILE && attributes.mode & PHASE_ONE_BITS == PHASE_ONE_BITS
-}
-
-/// The attributes in the replies to SETXATTR or REMOVEXATTR, if any.
-pub(super) fn attributes_in(replies: &Replies) -> Option<Iatt> {
-    replies.successes().find_map(|(_, answer)| {
-        match answer.decode::<Reply<'_, ()>>().ok()?.0.xdata.get(WITH_ATTRIBUTES)? {
-            Value::Iatt(attributes) => Some((**attributes).clone()),
-            _ => None,
-        }
-    })
 }
 
 impl Volume {
@@ -125,9 +113,10 @@ impl Volume {
         if self.migration_destination(inode, at, seen).await?.is_none() {
             return Ok(false);
         }
-        let replicas = self.inode_on(at, inode.gfid).replicas(&[RECORD]).await;
-        Ok(replicas
-            .is_ok_and(|replicas| replicas.iter().all(|(_, xattrs)| !xattrs.contains_key(RECORD.as_bytes()))))
+        let replicas = self.inode_on(at, inode.gfid).replicas(&[MIGRATION_RECORD]).await;
+        Ok(replicas.is_ok_and(|replicas| {
+            replicas.iter().all(|(_, xattrs)| !xattrs.contains_key(MIGRATION_RECORD.as_bytes()))
+        }))
     }
 
     /// Runs `act` on the inode's cached subvolume, and again on the new one if the file turns out to have

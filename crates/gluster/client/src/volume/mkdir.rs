@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Linked, MkDir, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
@@ -14,10 +13,10 @@ use super::entry_ops::gfid_xdata;
 use super::{ATIME, CTIME, MTIME, PARENT_TIMES, as_directory};
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
-use crate::inode::{DIRECTORY, Inode};
+use crate::inode::Inode;
 use crate::keys::internal_xdata;
 use crate::layout::{Layout, MDS};
-use crate::replicate::Loc;
+use crate::operation::{Loc, NewEntry, NewInode};
 use crate::{Errno, Result};
 
 impl Volume {
@@ -125,10 +124,11 @@ impl Volume {
             // Removing a sharded file needs these, so they may use the space that `storage.reserve` keeps free.
             xdata.pairs.extend(internal_xdata().pairs);
         }
-        let change = self.creating_transaction(at, (parent, name), (gfid, DIRECTORY)).await;
-        let request =
-            |_| Request::MkDir(MkDir { parent, mode, umask, name: name.into(), xdata: xdata.clone() });
-        let replies = self.subvolumes[at].transact(caller, change, request).await?;
-        Ok(replies.into_best(BrickSet::NONE)?.body::<Linked>()?.attributes)
+        self.prepare_name(at, (parent, name)).await;
+        let entry = NewEntry::new((parent, name), gfid, xdata);
+        Ok(self.subvolumes[at]
+            .make_inode(caller, &entry, NewInode::Directory { mode, umask })
+            .await?
+            .attributes)
     }
 }

@@ -4,7 +4,7 @@ use gluster_format::Gfid;
 use gluster_format::fop::LockKind;
 
 use super::rename::HashedEntry;
-use crate::replicate::{HeldLocks, Lock};
+use crate::lock::{HeldLocks, Lock};
 use crate::subvolume::Subvolume;
 use crate::{Errno, Result};
 

@@ -2,26 +2,12 @@
 
 use std::sync::Arc;
 
-use gluster_format::fop::{ANONYMOUS_FD, Flush, Open, OpenedFd, Release, Request};
 use gluster_format::open_flags::{O_ACCMODE, O_TRUNC, OpenFlags};
 use gluster_format::rpc::Caller;
 
 use super::Volume;
-use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle, Inode};
-use crate::replicate::{Absence, Replicate};
 use crate::{Errno, Result};
-
-/// The members on which an open file of `inode` has the same descriptor as `fds`.
-fn shared_members(inode: &Inode, fds: &Fds) -> BrickSet {
-    let mut shared = BrickSet::NONE;
-    for other in inode.handles().iter().filter(|other| !other.is_closed()).map(|other| other.fds()) {
-        if other.subvolume == fds.subvolume {
-            shared = shared.union((0..fds.len()).filter(|member| other[*member] == fds[*member]).collect());
-        }
-    }
-    shared
-}
 
 impl Volume {
     /// Opens a file on its bricks, which then keep it if any client removes it. Under a lease the session defers
@@ -42,10 +28,10 @@ impl Volume {
                 set.refuse_split_brain(&inode).await?;
             }
             let connected = self.subvolumes[at].snapshot_connections();
-            let fds = match self.open_on_all(opener, at, &inode, flags).await {
+            let fds = match self.subvolumes[at].open(opener, &inode, flags).await {
                 // The volume squashes root.
                 Err(Errno::ACCES) if opener.uid != caller.uid => {
-                    Box::pin(self.open_on_all(caller, at, &inode, flags)).await?
+                    Box::pin(self.subvolumes[at].open(caller, &inode, flags)).await?
                 }
                 fds => fds?,
             };
@@ -104,39 +90,6 @@ impl Volume {
         }
     }
 
-    pub(super) async fn open_on_all(
-        &self,
-        caller: &Caller<'_>,
-        at: usize,
-        inode: &Inode,
-        flags: OpenFlags,
-    ) -> Result<Vec<i64>> {
-        let subvolume = &self.subvolumes[at];
-        let request = |_| Request::Open(Open { gfid: inode.gfid, flags, ..Open::default() });
-        let mut may_fill = true;
-        loop {
-            let mut fds = vec![ANONYMOUS_FD; subvolume.member_count()];
-            let connected = subvolume.snapshot_connections();
-            let replies = subvolume.call(connected.still_connected(), caller, &[], request).await;
-            for (member, answer) in replies.successes() {
-                fds[member] = answer.body::<OpenedFd>()?.fd;
-            }
-            // A removal may have overtaken the OPEN on every good copy.
-            let good = inode.readable(at).map_or(BrickSet::NONE, |readable| readable.data);
-            let has_lost_data = !good.is_empty() && good.difference(replies.absent()).is_empty();
-            if subvolume.has_quorum(replies.succeeded()) && !has_lost_data {
-                return Ok(fds);
-            }
-            Box::pin(self.close_file(inode, &Fds::new(at, fds).bound_to(&connected))).await;
-            let is_outvoted =
-                |set: &&Arc<Replicate>| std::mem::take(&mut may_fill) && set.is_outvoted_by_absence(&replies);
-            let set = subvolume.replicas().filter(is_outvoted).ok_or(replies.error())?;
-            if !Box::pin(set.fill_path(inode.gfid, Absence::Unexplained)).await {
-                return Err(replies.error());
-            }
-        }
-    }
-
     /// Opens real descriptors for this client's handles that use anonymous ones, so that they survive the
     /// file's unlink.
     pub(super) async fn keep_open(&self, caller: &Caller<'_>, inode: &Inode) -> Result<()> {
@@ -147,7 +100,7 @@ impl Volume {
             let known = handle.fds();
             if !known.is_open() && !handle.is_closed() {
                 let connected = self.subvolumes[known.subvolume].snapshot_connections();
-                let fds = self.open_on_all(caller, known.subvolume, inode, handle.flags).await?;
+                let fds = self.subvolumes[known.subvolume].open(caller, inode, handle.flags).await?;
                 handle.set_fds(known.subvolume, fds, connected);
             }
         }
@@ -165,17 +118,7 @@ impl Volume {
 
     /// Closes those of `fds` that no open file shares.
     pub(super) async fn close_file(&self, inode: &Inode, fds: &Fds) {
-        let gfid = inode.gfid;
-        let subvolume = &self.subvolumes[fds.subvolume];
-        let shared = shared_members(inode, fds);
-        if let Some(set) = subvolume.replicas() {
-            set.release_before_close(inode, fds).await;
-        }
-        let members =
-            BrickSet::first(fds.len()).difference(shared).filter(|member| fds[*member] != ANONYMOUS_FD);
-        let request =
-            |member: usize| Request::Release(Release { gfid, fd: fds[member], ..Release::default() });
-        subvolume.send(members, &Caller::default(), request);
+        self.subvolumes[fds.subvolume].close(inode, fds).await;
     }
 
     /// Handles close(2): releases this client's eager lock on the file and the caller's POSIX locks.
@@ -189,7 +132,6 @@ impl Volume {
         if handle.inode.handles().into_iter().map(forget).filter(|had_locks| *had_locks).count() == 0 {
             return Ok(());
         }
-        let request = |member: usize| Request::Flush(Flush { gfid, fd: fds[member], ..Flush::default() });
-        subvolume.call_quorum(caller, request).await.map(drop)
+        subvolume.release_posix_locks(caller, gfid, &fds).await
     }
 }

@@ -2,9 +2,8 @@
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
-use gluster_format::brick::{ASKS_PRESENCE, OPEN_COUNT, UNLINKED_LOOKUP};
+use gluster_format::brick::{ASKS_PRESENCE, UNLINKED_LOOKUP};
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Link, Lookup, PrePost, Reply, Request, Unlink};
 use gluster_format::rpc::Caller;
 
 use super::Volume;
@@ -12,26 +11,10 @@ use crate::brick_set::BrickSet;
 use crate::errno::{ensure, optional};
 use crate::healer_client::HealerClient;
 use crate::inode::is_link;
-use crate::keys::internal_xdata;
 use crate::layout::LINK;
+use crate::operation::Loc;
 use crate::subvolume::Subvolume;
-use crate::{Errno, RawReply, Result};
-
-/// The bricks that have the file, if every brick has replied and none has it open or under a name.
-async fn orphans_on(subvolume: &Subvolume, gfid: Gfid) -> BrickSet {
-    let xdata: Dict<'_> =
-        Dict::from_iter([OPEN_COUNT, ASKS_PRESENCE].map(|key| (key.as_bytes(), Value::Uint(4))));
-    let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });
-    let all = BrickSet::first(subvolume.member_count());
-    let replies = subvolume.call(all, &Caller::default(), &[], request).await;
-    let is_orphan = |answer: &RawReply| {
-        let decoded = answer.decode::<Reply<'_, PrePost>>();
-        decoded.is_ok_and(|(it, _)| it.body.pre.nlink == 0 && it.xdata.number(OPEN_COUNT) == Some(0))
-    };
-    let is_certain = replies.succeeded().union(replies.absent()) == all
-        && replies.successes().all(|(_, it)| is_orphan(it));
-    if is_certain { replies.succeeded() } else { BrickSet::NONE }
-}
+use crate::{Errno, Result};
 
 impl Volume {
     /// Passes to `take` the names that any connected brick has in a directory, some of them several times. Fails
@@ -50,34 +33,17 @@ impl Volume {
         ensure(is_whole, Errno::NOTCONN)
     }
 
-    /// Removes the orphaned handles of a file. No request does that, so the file gets the unused `name` in
-    /// `parent` and loses it again, as it does if an interrupted attempt has left that name. Returns whether anything
-    /// was removed. A disperse set outvotes such a brick instead.
+    /// Removes the gfid handles that some replicas still have of a removed file, for which it borrows the unused `name` in
+    /// `parent`. Returns whether anything was removed.
     pub(crate) async fn remove_orphaned_handles(
         &self,
         gfid: Gfid,
         parent: Gfid,
         name: &[u8],
     ) -> Result<bool> {
-        let root = &Caller::default();
         let mut has_removed = false;
-        let link = |_| {
-            Request::Link(Link { gfid, new_parent: parent, new_name: name.into(), xdata: internal_xdata() })
-        };
-        let lookup = |_| Request::Lookup(Lookup { parent, name: name.into(), ..Lookup::default() });
-        let unlink =
-            |_| Request::Unlink(Unlink { parent, name: name.into(), flags: 0, xdata: internal_xdata() });
-        for (at, set) in self.subvolumes.iter().enumerate().filter(|(_, it)| !it.hides_bricks()) {
-            let all = BrickSet::first(set.member_count());
-            let orphans = orphans_on(set, gfid).await;
-            if orphans.is_empty() && set.call(all, root, &[], lookup).await.succeeded().is_empty() {
-                continue;
-            }
-            // Without the lock, self-heal could spread the name.
-            let held = set.lock(self.entry_transaction(at, parent, name).locks).await?;
-            set.call(orphans, root, &[], link).await;
-            has_removed |= !set.call(all, root, &[], unlink).await.succeeded().is_empty();
-            set.unlock(held);
+        for set in self.replica_sets() {
+            has_removed |= set.remove_orphaned_handles(gfid, parent, name).await?;
         }
         Ok(has_removed)
     }
@@ -116,19 +82,17 @@ pub(crate) enum Presence {
 }
 
 async fn presence_on(subvolume: &Subvolume, gfid: Gfid) -> Result<Presence> {
-    let xdata: Dict<'_> =
+    let xdata =
         Dict::from_iter([UNLINKED_LOOKUP, LINK, ASKS_PRESENCE].map(|key| (key.as_bytes(), Value::Uint(1))));
-    let request = |_| Request::Lookup(Lookup { gfid, xdata: xdata.clone(), ..Lookup::default() });
-    let all = BrickSet::first(subvolume.member_count());
-    let replies = subvolume.call(all, &Caller::default(), &[], request).await;
+    let all = subvolume.copies();
+    let replies = subvolume.describe_copies(all, &Caller::default(), Loc::Inode(gfid), &xdata).await;
     let replied = replies.succeeded().union(replies.absent());
     let mut present = BrickSet::NONE;
     let mut linked = BrickSet::NONE;
-    for (member, answer) in replies.successes() {
-        let (reply, _) = answer.decode::<Reply<'_, PrePost>>()?;
-        if !is_link(&reply.body.pre) || !reply.xdata.contains(LINK) {
+    for (member, copy) in replies.successes() {
+        if !is_link(&copy.attributes) || !copy.xattrs.contains(LINK) {
             present = present.with(member);
-            linked = if reply.body.pre.nlink > 0 { linked.with(member) } else { linked };
+            linked = if copy.attributes.nlink > 0 { linked.with(member) } else { linked };
         }
     }
     match () {

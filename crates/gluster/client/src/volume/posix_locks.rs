@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
-use gluster_format::fop::{FGetXattr, INTERRUPT_LOCK, Lk, LockCommand, LockKind, LockRange, Request};
+use gluster_format::dict::Dict;
+use gluster_format::fop::{LockCommand, LockKind, LockRange};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
@@ -14,7 +15,7 @@ use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::inode::{Fds, Handle};
 use crate::lock_ranges::{rollback, subtract};
-use crate::{Errno, RawReply, Result};
+use crate::{Errno, Result};
 
 /// A cancellation may overtake the lock request, so it is repeated at this interval.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,12 +45,11 @@ impl Volume {
             self.lock_in_turn(caller, (handle, &fds), command, range).await
         };
         let follow = async || self.at_current_location(&handle.inode, &ask).await;
-        let answer = self.reach_if_unlinked(&handle.inode, follow).await?;
-        let found = answer.body::<LockRange<'_>>()?;
+        let found = self.reach_if_unlinked(&handle.inode, follow).await?;
         if command != LockCommand::Get && !is_unlock {
             record(handle, range);
         }
-        Ok(LockRange { owner: found.owner.into_owned().into(), ..found })
+        Ok(found)
     }
 
     /// Sends a lock request to one brick after the other. All clients use the same order, so they cannot
@@ -63,14 +63,10 @@ impl Volume {
         (handle, fds): (&Handle, &Fds),
         command: LockCommand,
         range: &LockRange<'static>,
-    ) -> Result<(RawReply, Option<Iatt>)> {
+    ) -> Result<(LockRange<'static>, Option<Iatt>)> {
         let subvolume = &self.subvolumes[fds.subvolume];
-        let request = |at: usize, command: LockCommand, range: &LockRange<'static>| {
-            let gfid = handle.inode.gfid;
-            let command = command as u32;
-            let range = range.clone();
-            Request::Lk(Lk { gfid, fd: fds[at], command, kind: range.kind, range, ..Lk::default() })
-        };
+        let file = (handle.inode.gfid, fds);
+        let xdata = &Dict::default();
         let is_unlock = range.kind == LockKind::Unlock as u32;
         let mut granted = BrickSet::NONE;
         let mut outcome = Err(Errno::NOTCONN);
@@ -78,7 +74,7 @@ impl Volume {
             let one = BrickSet::one(if is_unlock { fds.len() - 1 - turn } else { turn });
             let may_block = command != LockCommand::SetWait || granted.is_empty();
             let command = if may_block { command } else { LockCommand::Set };
-            match subvolume.call(one, caller, &[], |at| request(at, command, range)).await.into_best(one) {
+            match subvolume.lock_copies(one, caller, file, command, range, xdata).await.into_best(one) {
                 Ok(answer) => (granted, outcome) = (granted.union(one), Ok(answer)),
                 Err(errno @ (Errno::AGAIN | Errno::INTR)) => {
                     outcome = Err(errno);
@@ -98,7 +94,7 @@ impl Volume {
         if outcome.is_err() && is_new {
             let held: Vec<_> = handle.inode.handles().iter().flat_map(|handle| handle.locks()).collect();
             for step in rollback(&held, range) {
-                subvolume.call(granted, caller, &[], |at| request(at, LockCommand::Set, &step)).await;
+                subvolume.lock_copies(granted, caller, file, LockCommand::Set, &step, xdata).await;
             }
         }
         outcome
@@ -137,15 +133,8 @@ impl Volume {
     }
 
     fn cancel_wait(&self, caller: &Caller<'_>, handle: &Handle, range: &LockRange<'_>) {
-        let gfid = handle.inode.gfid;
         let fds = handle.fds();
-        let name = format!("{INTERRUPT_LOCK}{},{}-{}", range.whence, range.start, range.length);
-        let request = |at: usize| {
-            let name_bytes = name.len() as u32;
-            let name = name.as_bytes().into();
-            Request::FGetXattr(FGetXattr { gfid, fd: fds[at], name_bytes, name, ..FGetXattr::default() })
-        };
-        self.subvolumes[fds.subvolume].send(BrickSet::first(fds.len()), caller, request);
+        self.subvolumes[fds.subvolume].interrupt_posix_lock(caller, handle.inode.gfid, &fds, range);
     }
 }
 

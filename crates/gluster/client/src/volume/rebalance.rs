@@ -21,8 +21,6 @@ mod switch;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-pub(super) use record::RECORD;
-
 #[derive(Clone, Debug)]
 pub struct RebalancePlan {
     /// The volume's new commit hash: the same for all processes of a rebalance, different from earlier ones, and at least 8.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use gluster_format::ROOT;
-use gluster_format::fop::RmDir;
+use gluster_format::dict::Dict;
 use gluster_format::rpc::Caller;
 
 use super::Volume;
@@ -12,7 +12,7 @@ use super::lookup::is_complete;
 use super::{CTIME, PARENT_TIMES};
 use crate::errno::{ensure, optional};
 use crate::healer_client::HealerClient;
-use crate::replicate::Loc;
+use crate::operation::{Loc, Removal};
 use crate::{Errno, Inode, Result};
 
 impl Volume {
@@ -32,9 +32,9 @@ impl Volume {
             if found.iter().flatten().any(|found| found.attributes.gfid != directory.gfid) {
                 return Err(Errno::STALE);
             }
-            let request = RmDir { parent: parent.gfid, name: name[..].into(), flags: 1, ..RmDir::default() };
+            let removal = Removal::new((parent.gfid, &name), Dict::default());
             for at in (0..self.subvolumes.len()).filter(|at| *at != entry.hashed).chain([entry.hashed]) {
-                optional(self.send_rmdir(caller, at, request.clone(), directory.gfid).await)?;
+                optional(self.subvolumes[at].rmdir(caller, &removal, directory.gfid, true).await)?;
             }
             Ok(())
         };

@@ -4,16 +4,14 @@ use std::sync::Arc;
 
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
-
 use gluster_format::rpc::Caller;
 
 use super::Volume;
 use super::entry_ops::FORCE_REPLACE_KEY;
 use super::namespace_locks::HeldNames;
 use super::{CTIME, Expected, PARENT_TIMES, Retries};
-use crate::healer_client::rename_request;
 use crate::keys::{INTERNAL_FOP_KEY, ONLY_LINK_FILE, internal_xdata};
-use crate::replicate::{HeldLocks, Lock, Transaction, TransactionType};
+use crate::lock::HeldLocks;
 use crate::{Errno, Inode, Result};
 
 /// The lock domain that excludes a file's migration (`DHT_FILE_MIGRATE_DOMAIN`).
@@ -179,25 +177,11 @@ impl Volume {
     ) -> Result<()> {
         if self.subvolumes[at].needs_durable_names() && target.is_some() {
             // A power cut could otherwise leave the source and the target on too few bricks each.
-            let flushed = Box::pin(self.inode_on(at, old.0).sync_directory_on_each(old.0)).await;
-            flushed.into_iter().collect::<Result<()>>()?;
+            Box::pin(self.inode_on(at, old.0).sync_directory(old.0)).await?;
         }
-        let domain = self.subvolumes[at].name();
-        let mut names = vec![old, new];
-        let mut xdata: Dict<'_> = Dict::default();
-        if let Some(removed) = target.filter(|target| target.is_directory()) {
-            names.push((removed.gfid, &[]));
-            self.subvolumes[at].name_removed_directory(&mut xdata, removed.gfid);
-        }
-        names.sort_unstable();
-        names.dedup();
-        let locks = names.iter().map(|(directory, name)| Lock::Entry { domain, directory: *directory, name });
-        let locks = locks.collect();
-        let targets = vec![old, new];
-        let change = Transaction { kind: TransactionType::Entry, locks, targets, creates: None };
-        let request = |_| rename_request(old, new, xdata.clone());
+        let replaced_directory = target.filter(|target| target.is_directory()).map(|target| target.gfid);
         let holds_names = || self.namespace().holds(held);
-        self.subvolumes[at].transact_if(caller, change, holds_names, request).await.map(drop)
+        self.subvolumes[at].rename(caller, [old, new], replaced_directory, &holds_names).await
     }
 
     /// Renames a non-directory. The data stays on its subvolume, and the new name's hashed subvolume gets a

@@ -3,9 +3,7 @@
 
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{
-    ANONYMOUS_FD, Lk, LockCommand, LockRange, Open, OpenedFd, Release, Reply, Request,
-};
+use gluster_format::fop::{ANONYMOUS_FD, LockCommand, LockRange};
 use gluster_format::open_flags::CREATION_FLAGS;
 use gluster_format::rpc::Caller;
 
@@ -13,7 +11,8 @@ use super::Volume;
 use crate::brick_set::BrickSet;
 use crate::inode::{Fds, Handle};
 use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata};
-use crate::replicate::{Absence, Replies};
+use crate::per_copy::PerCopy;
+use crate::replicate::Absence;
 use crate::subvolume::Subvolume;
 use crate::{Errno, Result};
 
@@ -101,11 +100,10 @@ impl Volume {
         let opened = if old.is_open() { reconnected } else { BrickSet::NONE };
         opened.iter().for_each(|at| fds[at] = ANONYMOUS_FD);
         let replies = open_again(subvolume, handle, opened, occasion).await;
-        for (at, answer) in replies.iter().flat_map(Replies::successes) {
-            if let Ok((reply, _)) = answer.decode::<Reply<'_, OpenedFd>>() {
-                fds[at] = reply.body.fd;
-            }
+        for (at, fd) in replies.iter().flat_map(PerCopy::successes) {
+            fds[at] = *fd;
         }
+        let file = (handle.inode.gfid, &Fds::new(index, fds.clone()));
         let holders: BrickSet =
             (0..fds.len()).filter(|at| now.connections[*at].is_some() && !is_new(at)).collect();
         let is_exclusive = subvolume.replicas().is_some_and(|set| set.intersects_every_quorum(holders))
@@ -117,8 +115,8 @@ impl Volume {
             for range in handle.locks().iter() {
                 let bricks = reconnected.difference(refusing);
                 if may_retake {
-                    refusing = refusing
-                        .union(self.retake_lock(subvolume, (handle, &fds), bricks, (range, &xdata)).await);
+                    refusing =
+                        refusing.union(self.retake_lock(subvolume, file, bricks, (range, &xdata)).await);
                 }
                 if !may_retake || !is_exclusive && !refusing.is_empty() {
                     handle.lose_locks();
@@ -128,10 +126,7 @@ impl Volume {
         }
         if is_exclusive && !refusing.is_empty() {
             // Only waiters have the lock there, in passing. Without a descriptor, these bricks are asked again later.
-            let request = |at: usize| {
-                Request::Release(Release { gfid: handle.inode.gfid, fd: fds[at], ..Release::default() })
-            };
-            subvolume.send(refusing.filter(|at| fds[*at] != ANONYMOUS_FD), &Caller::default(), request);
+            subvolume.release_copies(refusing, &Caller::default(), file.0, file.1);
             refusing.iter().for_each(|at| fds[at] = ANONYMOUS_FD);
         }
         for (now, known) in now.connections.iter_mut().zip(known.connections) {
@@ -147,19 +142,16 @@ impl Volume {
     async fn retake_lock(
         &self,
         subvolume: &Subvolume,
-        (handle, fds): (&Handle, &[i64]),
+        file: (Gfid, &Fds),
         mut bricks: BrickSet,
         (range, xdata): (&LockRange<'static>, &Dict<'static>),
     ) -> BrickSet {
         let caller = Caller { lock_owner: range.owner.clone(), ..Caller::default() };
-        let request = |at: usize| {
-            let gfid = handle.inode.gfid;
-            let command = LockCommand::Set as u32;
-            let range = range.clone();
-            Request::Lk(Lk { gfid, fd: fds[at], command, kind: range.kind, range, xdata: xdata.clone() })
-        };
         for _ in 0..RETAKE_ATTEMPTS {
-            bricks = subvolume.call(bricks, &caller, &[], request).await.failed_with(Errno::AGAIN);
+            bricks = subvolume
+                .lock_copies(bricks, &caller, file, LockCommand::Set, range, xdata)
+                .await
+                .failed_with(Errno::AGAIN);
             if bricks.is_empty() {
                 break;
             }
@@ -182,15 +174,15 @@ async fn open_again(
     handle: &Handle,
     bricks: BrickSet,
     occasion: Occasion,
-) -> Vec<Replies> {
-    let open = Open { gfid: handle.inode.gfid, flags: handle.flags & !CREATION_FLAGS, ..Open::default() };
+) -> Vec<PerCopy<i64>> {
+    let gfid = handle.inode.gfid;
+    let flags = handle.flags & !CREATION_FLAGS;
     let open_on = async |bricks| {
-        let request = |_| Request::Open(open.clone());
-        let mut replies = vec![subvolume.call(bricks, &Caller::default(), &[], request).await];
+        let mut replies = vec![subvolume.open_copies(bricks, &Caller::default(), gfid, flags).await];
         // The volume squashes root.
         let denied = replies[0].failed_with(Errno::ACCES);
         if !denied.is_empty() {
-            replies.push(subvolume.call(denied, &handle.opener, &[], request).await);
+            replies.push(subvolume.open_copies(denied, &handle.opener, gfid, flags).await);
         }
         replies
     };
@@ -199,16 +191,18 @@ async fn open_again(
     let absent = replies[0].absent();
     let is_urgent = occasion == Occasion::BrickChange
         || !handle.locks().is_empty()
-        || !subvolume.has_quorum(BrickSet::first(subvolume.member_count()).difference(absent));
-    let replicas = subvolume.replicas().filter(|set| !absent.is_empty() && set.replica_count() > 1);
-    let Some(set) = replicas.filter(|_| is_urgent) else { return replies };
-    let is_filled = set.fill_path(open.gfid, Absence::OfOpenFile).await;
+        || !subvolume.has_quorum(subvolume.copies().difference(absent));
+    let set = match subvolume.replicas() {
+        Some(set) if is_urgent && !absent.is_empty() && set.replica_count() > 1 => set,
+        _ => return replies,
+    };
+    let is_filled = set.fill_path(gfid, Absence::OfOpenFile).await;
     // The caller would take a descriptor of a later connection for lost, and never release it.
     let absent = absent.intersection(connections.still_connected());
     if is_filled {
         replies.extend(open_on(absent).await);
     } else if occasion == Occasion::BrickChange {
-        replies.extend(set.open_nameless(&open, absent).await);
+        replies.extend(set.open_nameless(gfid, flags, absent).await);
     }
     replies
 }

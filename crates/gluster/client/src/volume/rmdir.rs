@@ -2,8 +2,7 @@
 
 use futures_util::future::join_all;
 use gluster_format::Gfid;
-use gluster_format::dict::Value;
-use gluster_format::fop::{Request, RmDir};
+use gluster_format::dict::{Dict, Value};
 use gluster_format::lease::FLUSH_ON_REUSE_KEY;
 use gluster_format::rpc::Caller;
 
@@ -13,7 +12,7 @@ use super::lookup::{ATTEMPTS_MAX, is_complete};
 use super::subvolume_inode::dht_caller;
 use super::{CTIME, PARENT_TIMES};
 use crate::errno::{ensure, optional};
-use crate::replicate::{Lock, LookupResult};
+use crate::operation::{LookupResult, Removal};
 use crate::{Errno, Inode, Result};
 
 impl Volume {
@@ -167,29 +166,10 @@ impl Volume {
         name: &[u8],
         gfid: Gfid,
     ) -> Result<()> {
-        let mut request = RmDir { parent, name: name.into(), ..RmDir::default() };
+        let mut removal = Removal::new((parent, name), Dict::default());
         if self.is_distributed() && self.subvolumes[at].has_leases() {
-            request.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
+            removal.xdata.push(FLUSH_ON_REUSE_KEY.as_bytes(), Value::Int(1));
         }
-        self.send_rmdir(caller, at, request, gfid).await
-    }
-
-    pub(super) async fn send_rmdir(
-        &self,
-        caller: &Caller<'_>,
-        at: usize,
-        mut request: RmDir<'_>,
-        gfid: Gfid,
-    ) -> Result<()> {
-        self.subvolumes[at].name_removed_directory(&mut request.xdata, gfid);
-        let parent = request.parent;
-        let name = &request.name;
-        let domain = self.subvolumes[at].name();
-        let mut change = self.entry_transaction(at, parent, name);
-        // Also lock all entries of the directory itself. All clients lock in gfid order.
-        let inside = Lock::Entry { domain, directory: gfid, name: &[] };
-        change.locks.insert(usize::from(gfid > parent), inside);
-        let request = |_| Request::RmDir(request.clone());
-        self.subvolumes[at].transact(caller, change, request).await.map(drop)
+        self.subvolumes[at].rmdir(caller, &removal, gfid, false).await
     }
 }

@@ -11,7 +11,8 @@ use uuid::Uuid;
 
 use super::holders_of;
 use crate::inode::{DIRECTORY, Inode};
-use crate::replicate::{Loc, LosingDirectory, Replicate, Resolution, ResolveError};
+use crate::operation::Loc;
+use crate::replicate::{LosingDirectory, Replicate, Resolution, ResolveError};
 use crate::session::NAME_BYTES_MAX;
 use crate::subvolume::Subvolume;
 use crate::{Errno, Result};

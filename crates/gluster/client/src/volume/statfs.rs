@@ -1,36 +1,24 @@
 //! statfs(2): the size of the volume and its free space.
 
 use futures_util::future::join_all;
-use gluster_format::fop::{Reply, Request, StatFs, StatFsOf};
-use gluster_format::quota::DEEM_STATFS;
+use gluster_format::fop::StatFs;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
 
 use super::disk_usage::Space;
+use crate::operation::Capacity;
 use crate::subvolume::Subvolume;
 use crate::{Errno, Inode, Result};
-
-#[derive(Clone, Debug)]
-struct Figures {
-    statfs: StatFs,
-    is_of_quota: bool,
-}
-
-impl Figures {
-    fn bytes(&self, blocks: u64) -> u128 {
-        u128::from(blocks) * u128::from(self.statfs.frsize)
-    }
-}
 
 impl Space<'_> {
     /// Sums the subvolumes that reply. `inode` matters only if it is a directory with a quota.
     pub async fn statfs(self, caller: &Caller<'_>, inode: &Inode) -> Result<StatFs> {
         let directory = if inode.is_directory() { inode.gfid } else { ROOT };
         let calls = self.subvolumes.iter().map(async |subvolume| {
-            let (mut results, mut error) = statfs_bricks(subvolume, caller, directory).await;
+            let (mut results, mut error) = capacities(subvolume, caller, directory).await;
             if directory != ROOT && matches!(error, Some(Errno::NOENT | Errno::STALE)) {
                 // A brick that is new or being healed lacks the directory.
-                (results, error) = statfs_bricks(subvolume, caller, ROOT).await;
+                (results, error) = capacities(subvolume, caller, ROOT).await;
             }
             fullest(results).ok_or(error.unwrap_or(Errno::NOTCONN))
         });
@@ -40,29 +28,25 @@ impl Space<'_> {
     }
 }
 
-/// Calls STATFS on a subvolume's data bricks. Returns their results, and the first error other than ENOTCONN.
-async fn statfs_bricks(
+/// The space of a subvolume's copies, and the first error other than ENOTCONN.
+async fn capacities(
     subvolume: &Subvolume,
     caller: &Caller<'_>,
     gfid: Gfid,
-) -> (Vec<Figures>, Option<Errno>) {
-    let request = |_| Request::StatFs(StatFsOf { gfid, ..StatFsOf::default() });
-    let replies = subvolume.call(subvolume.data_members(), caller, &[], request).await;
-    let figures = replies.successes().filter_map(|(_, answer)| {
-        let (reply, _) = answer.decode::<Reply<'_, StatFs>>().ok()?;
-        Some(Figures { is_of_quota: reply.xdata.contains(DEEM_STATFS), statfs: reply.body })
-    });
-    (figures.collect(), replies.errors().find(|errno| *errno != Errno::NOTCONN))
+) -> (Vec<Capacity>, Option<Errno>) {
+    let copies = subvolume.capacities(caller, gfid, false).await;
+    let error = copies.errors().find(|errno| *errno != Errno::NOTCONN);
+    (copies.into_successes().map(|(_, capacity)| capacity).collect(), error)
 }
 
 /// The result of the fullest brick, since a replica set is full when any brick is (`afr_statfs_cbk`).
-fn fullest(bricks: Vec<Figures>) -> Option<Figures> {
+fn fullest(bricks: Vec<Capacity>) -> Option<Capacity> {
     bricks.into_iter().min_by_key(|it| (it.bytes(it.statfs.bavail), it.bytes(it.statfs.blocks)))
 }
 
 /// Sums the subvolumes' results in the largest block size, or returns a quota's figures (`dht_statfs_cbk`).
-fn total(subvolumes: Vec<Figures>) -> Option<StatFs> {
-    let used = |it: &&Figures| it.bytes(it.statfs.blocks.saturating_sub(it.statfs.bfree));
+fn total(subvolumes: Vec<Capacity>) -> Option<StatFs> {
+    let used = |it: &&Capacity| it.bytes(it.statfs.blocks.saturating_sub(it.statfs.bfree));
     if let Some(quota) = subvolumes.iter().filter(|it| it.is_of_quota).max_by_key(used) {
         return Some(quota.statfs.clone());
     }
@@ -89,9 +73,9 @@ fn total(subvolumes: Vec<Figures>) -> Option<StatFs> {
 mod tests {
     use super::*;
 
-    fn disk(frsize: u64, blocks: u64, free: u64) -> Figures {
+    fn disk(frsize: u64, blocks: u64, free: u64) -> Capacity {
         let statfs = StatFs { frsize, blocks, bfree: free, bavail: free, files: 10, ..StatFs::default() };
-        Figures { statfs, is_of_quota: false }
+        Capacity { statfs, is_of_quota: false }
     }
 
     #[test]
@@ -109,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_quota_counts_once() {
-        let quota = |free| Figures { is_of_quota: true, ..disk(4096, 50, free) };
+        let quota = |free| Capacity { is_of_quota: true, ..disk(4096, 50, free) };
         let found = total(vec![quota(20), disk(4096, 900, 900), quota(10)]).unwrap();
         assert_eq!((found.blocks, found.bfree), (50, 10));
     }

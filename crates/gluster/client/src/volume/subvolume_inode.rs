@@ -4,24 +4,22 @@
 use std::collections::BTreeMap;
 
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{
-    Fsync, GetXattr, MkNod, OpenDir, OpenedFd, PrePost, Release, RemoveXattr, Reply, Request, SetAttr,
-    SetXattr, Unlink, Values, XattrOp,
-};
+use gluster_format::fop::PrePost;
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, brick};
 
 use super::Volume;
 use super::attributes::SetAttributes;
-use super::entry_ops::{LINK_MODE, gfid_xdata};
+use super::entry_ops::{LINK_FILE, gfid_xdata};
 use super::quota::LIMITS;
 use crate::brick_set::BrickSet;
 use crate::errno::{ensure, optional};
-use crate::inode::FILE;
 use crate::keys::internal_xdata;
 use crate::layout::LINK;
-use crate::replicate::{Loc, LookupResult, Replies, Transaction};
+use crate::operation::{
+    Loc, LookupResult, MetadataLock, MetadataTarget, NewEntry, NewInode, Reach, Removal, XattrChange,
+};
 use crate::subvolume::Subvolume;
 use crate::{Errno, Result};
 
@@ -66,32 +64,20 @@ impl<'a> SubvolumeInode<'a> {
     }
 
     pub fn members(self) -> BrickSet {
-        BrickSet::first(self.subvolume().member_count())
+        self.subvolume().copies()
     }
 
-    /// Sends a request directly to each brick in `members`, outside any AFR transaction. Fails unless it
-    /// succeeds on all of them.
-    pub async fn call<'r>(
-        self,
-        members: BrickSet,
-        payload: &[u8],
-        request: impl Fn(usize) -> Request<'r>,
-    ) -> Result<Replies> {
-        let replies = self.subvolume().call(members, &dht_caller(), payload, request).await;
-        replies.require(members).map(|()| replies)
+    pub const fn reach(self) -> Reach {
+        if self.is_strict { Reach::AllCopies } else { Reach::Quorum }
     }
 
-    pub async fn transact(self, change: Transaction<'_>, request: Request<'_>) -> Result<Replies> {
-        let replies = self.subvolume().transact(&dht_caller(), change, |_| request.clone()).await?;
-        if self.is_strict { replies.require(self.members()).map(|()| replies) } else { Ok(replies) }
+    const fn metadata_target(self) -> MetadataTarget<'static> {
+        let lock = if self.is_locked { MetadataLock::Migration } else { MetadataLock::Operation };
+        MetadataTarget { lock, reach: self.reach(), ..MetadataTarget::of(self.gfid) }
     }
 
-    async fn change_metadata(self, request: Request<'_>) -> Result<Replies> {
-        let mut change = self.volume.metadata_transaction(self.at, self.gfid, None);
-        if self.is_locked {
-            change.locks.clear();
-        }
-        self.transact(change, request).await
+    async fn change_xattrs(self, change: XattrChange<'_>) -> Result<()> {
+        self.subvolume().change_xattrs(&dht_caller(), self.metadata_target(), &change).await.map(drop)
     }
 
     pub async fn lookup(self) -> Result<LookupResult> {
@@ -118,31 +104,30 @@ impl<'a> SubvolumeInode<'a> {
 
     async fn replicas_on(self, members: BrickSet, patterns: &[&str]) -> Result<Vec<(Iatt, Xattrs)>> {
         let xdata: Dict<'_> = patterns.iter().map(|key| (key.as_bytes(), Value::Uint(0))).collect();
-        let request = |_| Loc::Inode(self.gfid).request(xdata.clone());
-        let answers = self.subvolume().call(members, &dht_caller(), &[], request).await;
-        for errno in answers.errors() {
+        let copies =
+            self.subvolume().describe_copies(members, &dht_caller(), Loc::Inode(self.gfid), &xdata).await;
+        for errno in copies.errors() {
             optional::<()>(Err(errno))?;
         }
-        let replies = answers.successes().map(|(_, answer)| answer.decode::<Reply<'_, PrePost>>());
-        replies.map(|reply| reply.map(|(reply, _)| (reply.body.pre, to_xattrs(&reply.xdata)))).collect()
+        Ok(copies.into_successes().map(|(_, copy)| (copy.attributes, to_xattrs(&copy.xattrs))).collect())
     }
 
-    async fn set_on_each(self, changes: SetAttributes) -> Result<Replies> {
+    /// Returns the attributes from before and after, preferably of a `good` copy.
+    async fn set_attributes(self, changes: SetAttributes, good: BrickSet) -> Result<PrePost> {
         let (attributes, valid) = changes.request();
-        let request = SetAttr { gfid: self.gfid, attributes, valid, ..SetAttr::default() };
-        self.change_metadata(Request::SetAttr(request)).await
+        let target = MetadataTarget { good, ..self.metadata_target() };
+        self.subvolume().set_attributes(&dht_caller(), target, &attributes, valid).await
     }
 
     pub async fn set(self, changes: SetAttributes) -> Result<()> {
-        self.set_on_each(changes).await.map(drop)
+        self.set_attributes(changes, BrickSet::NONE).await.map(drop)
     }
 
     /// Returns the previous attributes, from a brick whose metadata needs no heal.
     pub async fn replace_mode(self, mode: u32) -> Result<Iatt> {
         let current = self.lookup().await?.readable.metadata;
         let changes = SetAttributes { mode: Some(mode & 0o7777), ..SetAttributes::default() };
-        let answer = self.set_on_each(changes).await?.into_best(current)?;
-        Ok(answer.body::<PrePost>()?.pre)
+        Ok(self.set_attributes(changes, current).await?.pre)
     }
 
     pub async fn chmod(self, mode: u32) -> Result<()> {
@@ -162,8 +147,7 @@ impl<'a> SubvolumeInode<'a> {
     /// Raises each stored timestamp to the one in `times`, if that is later (`CTIME_MDATA_XDATA_KEY`).
     pub async fn advance_times(self, times: &Times) -> Result<()> {
         let values = Dict::from_iter([(&b"set-ctime-mdata"[..], Value::Times(times.clone().into()))]);
-        let request = SetXattr { gfid: self.gfid, values, ..SetXattr::default() };
-        self.change_metadata(Request::SetXattr(request)).await.map(drop)
+        self.change_xattrs(XattrChange::Set { values, flags: 0, xdata: Dict::default() }).await
     }
 
     /// The xattrs that must move with the file: applications' xattrs, the SELinux label, the stored
@@ -174,9 +158,8 @@ impl<'a> SubvolumeInode<'a> {
 
     async fn xattrs_on(self, member: usize) -> Result<Xattrs> {
         let member = BrickSet::one(member);
-        let request = |_| Request::GetXattr(GetXattr { gfid: self.gfid, ..GetXattr::default() });
-        let answer = self.call(member, &[], request).await?.into_best(member)?;
-        let mut xattrs = to_xattrs(&answer.body::<Values<'_>>()?.values);
+        let copies = self.subvolume().xattrs_of_copies(member, &dht_caller(), self.gfid).await;
+        let mut xattrs = to_xattrs(&copies.into_best(member)?);
         xattrs.retain(|key, _| {
             !self.volume.is_internal_xattr(key)
                 || key == brick::MDATA.as_bytes()
@@ -208,14 +191,11 @@ impl<'a> SubvolumeInode<'a> {
 
     pub async fn set_xattr(self, key: impl AsRef<[u8]>, value: &[u8]) -> Result<()> {
         let values = Dict::from_iter([(key.as_ref(), Value::Binary(value.into()))]);
-        let request = SetXattr { gfid: self.gfid, values, xdata: internal_xdata(), ..SetXattr::default() };
-        self.change_metadata(Request::SetXattr(request)).await.map(drop)
+        self.change_xattrs(XattrChange::Set { values, flags: 0, xdata: internal_xdata() }).await
     }
 
     pub async fn add_to_counter(self, key: &str, delta: i32) -> Result<()> {
-        let values = Dict::from_iter([(key.as_bytes(), Value::Binary(delta.to_be_bytes().to_vec().into()))]);
-        let request = XattrOp { gfid: self.gfid, values, ..XattrOp::default() };
-        self.change_metadata(Request::XattrOp(request)).await.map(drop)
+        self.change_xattrs(XattrChange::Add { key, delta }).await
     }
 
     pub async fn set_link_to(self, to: usize) -> Result<()> {
@@ -223,15 +203,13 @@ impl<'a> SubvolumeInode<'a> {
     }
 
     pub async fn remove_xattr(self, key: &str) -> Result<()> {
-        let request = RemoveXattr { gfid: self.gfid, name: key.as_bytes().into(), ..RemoveXattr::default() };
-        self.change_metadata(Request::RemoveXattr(request)).await.map(drop)
+        self.change_xattrs(XattrChange::Remove { name: key.as_bytes(), xdata: Dict::default() }).await
     }
 
     /// Removes xattrs with REMOVEXATTR's bulk form, which ignores missing ones.
     pub async fn remove_xattrs(self, keys: &[impl AsRef<[u8]>]) -> Result<()> {
         let xdata = keys.iter().map(|key| (key.as_ref(), Value::Uint(0))).collect();
-        let request = RemoveXattr { gfid: self.gfid, xdata, ..RemoveXattr::default() };
-        self.change_metadata(Request::RemoveXattr(request)).await.map(drop)
+        self.change_xattrs(XattrChange::Remove { name: b"", xdata }).await
     }
 
     /// Creates a link file with this gfid that points to subvolume `to`. If the inode exists already, it gets
@@ -240,13 +218,13 @@ impl<'a> SubvolumeInode<'a> {
         let mut xdata = gfid_xdata(self.gfid);
         xdata.pairs.extend(internal_xdata().pairs);
         xdata.push(LINK.as_bytes(), Value::text(self.volume.subvolumes[to].name()));
-        let request = MkNod { parent, mode: LINK_MODE, name: name.into(), xdata, ..MkNod::default() };
-        self.create(parent, name, FILE, Request::MkNod(request)).await
+        self.make((parent, name), LINK_FILE, xdata).await
     }
 
-    pub async fn create(self, parent: Gfid, name: &[u8], kind: u32, request: Request<'_>) -> Result<()> {
-        let entry = self.volume.entry_transaction(self.at, parent, name);
-        self.transact(Transaction { creates: Some((self.gfid, kind)), ..entry }, request).await.map(drop)
+    /// Makes this inode under a name. `xdata` has its gfid and its first xattrs.
+    pub async fn make(self, name: (Gfid, &[u8]), inode: NewInode<'_>, xdata: Dict<'_>) -> Result<()> {
+        let entry = NewEntry { reach: self.reach(), ..NewEntry::new(name, self.gfid, xdata) };
+        self.subvolume().make_inode(&dht_caller(), &entry, inode).await.map(drop)
     }
 
     /// Removes `name` from `parent` if it still refers to this inode. `conditions` are xdata keys with which
@@ -257,27 +235,13 @@ impl<'a> SubvolumeInode<'a> {
         }
         let mut xdata = internal_xdata();
         conditions.iter().for_each(|key| xdata.push(key.as_bytes(), Value::Int(1)));
-        let request = Request::Unlink(Unlink { parent, name: name.into(), flags: 0, xdata });
-        optional(self.transact(self.volume.entry_transaction(self.at, parent, name), request).await).map(drop)
+        let removal = Removal { reach: self.reach(), ..Removal::new((parent, name), xdata) };
+        optional(self.subvolume().unlink(&dht_caller(), &removal).await).map(drop)
     }
 
+    /// Flushes the directory `gfid` on every copy of this subvolume.
     pub async fn sync_directory(self, gfid: Gfid) -> Result<()> {
-        self.sync_directory_on_each(gfid).await.into_iter().collect()
-    }
-
-    pub async fn sync_directory_on_each(self, gfid: Gfid) -> Vec<Result<()>> {
-        let sync = async |member: usize| {
-            let one = BrickSet::one(member);
-            let opened =
-                self.call(one, &[], |_| Request::OpenDir(OpenDir { gfid, ..OpenDir::default() })).await?;
-            let fd = opened.into_best(one)?.body::<OpenedFd>()?.fd;
-            let synced =
-                self.call(one, &[], |_| Request::FsyncDir(Fsync { gfid, fd, ..Fsync::default() })).await;
-            let release = |_| Request::ReleaseDir(Release { gfid, fd, ..Release::default() });
-            self.subvolume().send(one, &dht_caller(), release);
-            synced.map(drop)
-        };
-        futures_util::future::join_all(self.members().iter().map(&sync)).await
+        self.subvolume().sync_directory(&dht_caller(), gfid).await.errors().next().map_or(Ok(()), Err)
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{LockCommand, LockRange, PrePost, Read, ReadReply, Request, Write};
+use gluster_format::fop::{LockCommand, LockRange};
 use gluster_format::open_flags::{CREATION_FLAGS, OpenFlags};
 use gluster_format::rpc::Caller;
 
@@ -16,9 +16,7 @@ use super::rename::HashedEntry;
 use super::{CTIME, MTIME, PARENT_TIMES};
 use crate::brick_set::BrickSet;
 use crate::errno::optional;
-use crate::healer_client::rename_request;
-use crate::replicate::{Loc, Lock, LookupResult};
-use crate::subvolume::Subvolume;
+use crate::operation::{DataChange, DataOptions, Loc, LookupResult};
 use crate::{Errno, Handle, Inode, Result};
 
 /// How often a lock is tried when reclaiming it. The brick may not have noticed yet that the previous
@@ -96,13 +94,15 @@ impl Volume {
         if reached.is_empty() {
             return Ok(false);
         }
-        let size = bytes.len() as u32;
-        let flags = handle.flags;
         let missed = sources.difference(reached);
-        let request =
-            |at: usize| Request::Write(Write { gfid, fd: fds[at], offset, size, flags, ..Write::default() });
         let caller = self.with_timestamp(&Caller::default(), CTIME | MTIME);
-        subvolume.call(missed, &caller, bytes, request).await.require(missed).map(|()| true)
+        let change = DataChange::Write { offset, bytes: bytes.into() };
+        let options = DataOptions::through(handle.flags);
+        subvolume
+            .change_copies(missed, &caller, (gfid, &fds), change, options)
+            .await
+            .require(missed)
+            .map(|()| true)
     }
 
     async fn has_appended(
@@ -114,16 +114,15 @@ impl Volume {
     ) -> Result<bool> {
         let one = BrickSet::one(member);
         let mut tail = Vec::new();
+        // The handle itself may be write-only.
+        let file = (gfid, &self.anonymous_fds(at));
         while tail.len() < APPENDED_BYTES_MAX {
-            // The handle itself may be write-only.
-            let fd = gluster_format::fop::ANONYMOUS_FD;
             let offset = start + tail.len() as u64;
-            let request =
-                |_| Request::Read(Read { gfid, fd, offset, size: SEARCH_READ_BYTES, ..Read::default() });
-            let answer =
-                self.subvolumes[at].call(one, &Caller::default(), &[], request).await.into_best(one)?;
-            let (reply, payload) = answer.decode::<ReadReply<'_>>()?;
-            let read = &payload[..payload.len().min(reply.size as usize)];
+            let copies = self.subvolumes[at]
+                .read_copies(one, &Caller::default(), file, offset, SEARCH_READ_BYTES)
+                .await;
+            let block = copies.into_best(one)?;
+            let read = block.bytes();
             tail.extend_from_slice(read);
             if read.len() < SEARCH_READ_BYTES as usize {
                 break;
@@ -142,8 +141,8 @@ impl Volume {
         let caller = &self.with_timestamp(&Caller::default(), CTIME | PARENT_TIMES);
         let old = self.entry(caller, from, old).await?;
         let new = self.entry(caller, to, new).await?;
-        for subvolume in self.subvolumes.iter().filter(|subvolume| subvolume.member_count() > 1) {
-            rename_on_laggards(subvolume, caller, &old, &new).await?;
+        for set in self.replica_sets() {
+            set.rename_on_laggards(caller, [old.parent_and_name(), new.parent_and_name()]).await?;
         }
         let old_copies = self.copies_of_name(&old).await?;
         let new_copies = self.copies_of_name(&new).await?;
@@ -185,32 +184,4 @@ impl Volume {
         let there = all.into_iter().enumerate().filter_map(|(at, it)| Some((at, optional(it).transpose()?)));
         there.map(|(at, found)| Ok((at, found?))).collect()
     }
-}
-
-/// Repeats an interrupted rename on the replicas that it has not reached. If it were left to self-heal, that
-/// would keep both names or find a split-brain at the new one.
-async fn rename_on_laggards(
-    subvolume: &Subvolume,
-    caller: &Caller<'_>,
-    old: &HashedEntry<'_>,
-    new: &HashedEntry<'_>,
-) -> Result<()> {
-    let mut names = [(old.parent, old.name), (new.parent, new.name)];
-    names.sort_unstable();
-    let locks = names.map(|(directory, name)| Lock::Entry { domain: subvolume.name(), directory, name });
-    let Some(held) = optional(subvolume.lock(locks.into()).await)? else { return Ok(()) };
-    let gfids = async |entry: &HashedEntry<'_>| -> Vec<(usize, Gfid)> {
-        let request = |_| Loc::Name(entry.parent, entry.name).request(Dict::default());
-        let replies = subvolume.call(held.members, caller, &[], request).await;
-        replies.successes().filter_map(|(at, it)| Some((at, it.body::<PrePost>().ok()?.pre.gfid))).collect()
-    };
-    let old_copies = gfids(old).await;
-    let new_copies = gfids(new).await;
-    let is_renamed = |gfid: Gfid| new_copies.iter().any(|copy| copy.1 == gfid && !old_copies.contains(copy));
-    let lagging = old_copies.iter().filter(|copy| is_renamed(copy.1) && !new_copies.contains(copy));
-    let laggards: BrickSet = lagging.map(|(at, _)| *at).collect();
-    let request = |_| rename_request(old.parent_and_name(), new.parent_and_name(), Dict::default());
-    let replies = subvolume.call(laggards, caller, &[], request).await;
-    subvolume.unlock(held);
-    replies.require(laggards)
 }

@@ -3,7 +3,6 @@
 use futures_util::future::join;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
-use gluster_format::fop::{Request, Unlink};
 use gluster_format::rpc::Caller;
 
 use super::Volume;
@@ -12,6 +11,7 @@ use super::rename::HashedEntry;
 use super::{CTIME, Expected, PARENT_TIMES};
 use crate::errno::optional;
 use crate::keys::ONLY_LINK_FILE;
+use crate::operation::Removal;
 use crate::{Errno, Inode, Result};
 
 impl Volume {
@@ -41,7 +41,7 @@ impl Volume {
                     continue;
                 }
             }
-            let hashed = layout.hashed_subvolume(name).filter(|_| self.confirms_names(expected));
+            let hashed = if self.confirms_names(expected) { layout.hashed_subvolume(name) } else { None };
             let removed = self.unlink_found(caller, &inode, (parent.gfid, name), hashed).await;
             self.unpin_file(pinned);
             if removed == Err(Errno::AGAIN) {
@@ -97,10 +97,7 @@ impl Volume {
         xdata: Dict<'static>,
     ) -> Result<()> {
         let caller = self.with_timestamp(caller, CTIME | PARENT_TIMES);
-        let request =
-            |_| Request::Unlink(Unlink { parent, name: name.into(), flags: 0, xdata: xdata.clone() });
-        let change = self.entry_transaction(at, parent, name);
-        self.subvolumes[at].transact(&caller, change, request).await.map(drop)
+        self.subvolumes[at].unlink(&caller, &Removal::new((parent, name), xdata)).await
     }
 
     pub(super) async fn unlink_if_present(

@@ -7,19 +7,19 @@ use futures_util::future::{join, join_all};
 use gluster_format::ROOT;
 use gluster_format::brick::FENCED;
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{Attributes, GetXattr, RemoveXattr, Request, SetXattr, Stat, Values};
+use gluster_format::fop::Values;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use super::CTIME;
 use super::Volume;
-use super::migration::attributes_in;
 use super::split_brain::is_split_brain_command;
 use crate::errno::optional;
 use crate::healer_client::HealerClient;
 use crate::keys::DIRTY;
-use crate::replicate::{HeldLocks, TransactionType};
-use crate::{Errno, Inode, RawReply, Result};
+use crate::lock::HeldLocks;
+use crate::operation::{Aspect, MetadataLock, MetadataTarget, XattrChange, xattrs_request};
+use crate::{Errno, Inode, Result};
 
 pub(super) const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 
@@ -41,7 +41,7 @@ const REAL_NAME: &[u8] = b"glusterfs.get_real_filename:";
 
 /// A setxattr(2), or a removexattr(2) if `value` is `None`.
 #[derive(Clone, Copy)]
-struct XattrChange<'a> {
+struct UserChange<'a> {
     name: &'a [u8],
     value: Option<&'a [u8]>,
     flags: u32,
@@ -50,7 +50,7 @@ struct XattrChange<'a> {
     is_repeated: bool,
 }
 
-impl XattrChange<'_> {
+impl UserChange<'_> {
     const fn repeated(self) -> Self {
         Self { flags: 0, is_repeated: true, ..self }
     }
@@ -92,11 +92,10 @@ impl Volume {
             if self.can_migrate(inode) {
                 return self.read_movable_xattrs(caller, inode, at, name).await;
             }
-            let at = model.filter(|_| inode.is_directory()).unwrap_or(at);
-            Ok((Some(self.read_xattrs(caller, inode, at, name).await?), None))
+            let at = model.unwrap_or(at);
+            Ok((Some(self.subvolumes[at].xattrs(caller, inode, name).await?), None))
         };
-        let answer = self.at_current_location(inode, ask).await?.ok_or(Errno::NODATA)?;
-        let values = answer.body::<Values<'_>>()?.values;
+        let values = self.at_current_location(inode, ask).await?.ok_or(Errno::NODATA)?;
         let visible = values.pairs.iter().filter(|(key, _)| !self.is_internal_xattr(key));
         Ok(visible.filter_map(|(key, value)| Some((key.to_vec(), value.as_bytes()?.to_vec()))).collect())
     }
@@ -109,11 +108,11 @@ impl Volume {
         key: &[u8],
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let mut error = Errno::NODATA;
-        let answers = (0..self.subvolumes.len()).map(|at| self.read_xattrs(caller, directory, at, key));
+        let answers = (0..self.subvolumes.len()).map(|at| self.subvolumes[at].xattrs(caller, directory, key));
         for answer in join_all(answers).await {
             match answer {
-                Ok(answer) => {
-                    if let Some(name) = answer.body::<Values<'_>>()?.values.text(key) {
+                Ok(values) => {
+                    if let Some(name) = values.text(key) {
                         return Ok(vec![(key.to_vec(), name.to_vec())]);
                     }
                 }
@@ -124,20 +123,6 @@ impl Volume {
         Err(error)
     }
 
-    async fn read_xattrs(
-        &self,
-        caller: &Caller<'_>,
-        inode: &Inode,
-        at: usize,
-        name: &[u8],
-    ) -> Result<RawReply> {
-        let gfid = inode.gfid;
-        let name_bytes = name.len() as u32;
-        let request =
-            |_| Request::GetXattr(GetXattr { gfid, name_bytes, name: name.into(), ..GetXattr::default() });
-        self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request).await
-    }
-
     /// Reads xattrs of a file that may be migrating; ENODATA becomes `None`. Also reads the attributes,
     /// because a GETXATTR reply does not reveal a migration.
     async fn read_movable_xattrs(
@@ -146,8 +131,8 @@ impl Volume {
         inode: &Inode,
         at: usize,
         name: &[u8],
-    ) -> Result<(Option<RawReply>, Option<Iatt>)> {
-        let read = self.read_xattrs(caller, inode, at, name);
+    ) -> Result<(Option<Dict<'static>>, Option<Iatt>)> {
+        let read = self.subvolumes[at].xattrs(caller, inode, name);
         let (answer, seen) = if name.is_empty() || name == ACCESS_ACL {
             // A destination gets its ACL only after it has become the file, so finish any switch first.
             let found = self.inode_on(at, inode.gfid).lookup().await?;
@@ -157,10 +142,9 @@ impl Volume {
             (read.await, found.attributes)
         } else {
             // Either order will do: a source keeps the xattrs that it had when it was last the file.
-            let request = |_| Request::Stat(Stat { gfid: inode.gfid, ..Stat::default() });
-            let stat = self.subvolumes[at].read(inode, caller, TransactionType::Metadata, request);
-            let (answer, stat) = join(read, stat).await;
-            (answer, stat?.body::<Attributes>()?.attributes)
+            let (answer, stat) =
+                join(read, self.subvolumes[at].stat(caller, inode, None, Aspect::Metadata)).await;
+            (answer, stat?.1)
         };
         match answer {
             Err(Errno::NODATA) => Ok((None, Some(seen))),
@@ -202,17 +186,14 @@ impl Volume {
         inode: &Inode,
         name: &[u8],
     ) -> Result<Vec<u8>> {
-        let answer = self.read_xattrs(caller, inode, inode.subvolume(), name).await?;
-        let values = answer.body::<Values<'_>>()?.values;
+        let values = self.subvolumes[inode.subvolume()].xattrs(caller, inode, name).await?;
         values.get(name).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::NODATA)
     }
 
     /// Reads an xattr of the root from each brick, by subvolume. Takes no lock and repairs nothing.
     pub(crate) async fn root_xattr_by_brick(&self, name: &[u8]) -> Vec<Vec<Result<Vec<u8>>>> {
         let read = async |brick: usize| {
-            let name_bytes = name.len() as u32;
-            let request = GetXattr { gfid: ROOT, name_bytes, name: name.into(), ..GetXattr::default() };
-            let answer = HealerClient::new(&self.transport, brick).call(Request::GetXattr(request)).await?;
+            let answer = HealerClient::new(&self.transport, brick).call(xattrs_request(ROOT, name)).await?;
             let values = answer.body::<Values<'_>>()?.values;
             values.get(name).and_then(Value::as_bytes).map(<[u8]>::to_vec).ok_or(Errno::NODATA)
         };
@@ -230,7 +211,7 @@ impl Volume {
         flags: u32,
     ) -> Result<()> {
         let caller = &self.with_timestamp(caller, CTIME);
-        let change = XattrChange { name, value, flags, is_repeated: false };
+        let change = UserChange { name, value, flags, is_repeated: false };
         if inode.is_directory() {
             return self.change_directory_xattr(caller, inode, change).await;
         }
@@ -246,7 +227,7 @@ impl Volume {
         &self,
         caller: &Caller<'_>,
         inode: &Inode,
-        change: XattrChange<'_>,
+        change: UserChange<'_>,
     ) -> Result<()> {
         let model = inode.layout().and_then(|layout| layout.heal_source()).unwrap_or(inode.subvolume());
         self.change_xattr(caller, inode, model, change, None).await?;
@@ -268,7 +249,7 @@ impl Volume {
         &self,
         caller: &Caller<'_>,
         inode: &Inode,
-        change: XattrChange<'_>,
+        change: UserChange<'_>,
     ) -> Result<()> {
         let is_made = AtomicBool::new(false);
         let make = async |at: usize| {
@@ -298,32 +279,27 @@ impl Volume {
         caller: &Caller<'_>,
         inode: &Inode,
         at: usize,
-        XattrChange { name, value, flags, is_repeated }: XattrChange<'_>,
+        UserChange { name, value, flags, is_repeated }: UserChange<'_>,
         held: Option<&HeldLocks<'_>>,
     ) -> Result<Option<Iatt>> {
-        let gfid = inode.gfid;
         let subvolume = &self.subvolumes[at];
-        let request = |_| {
-            let xdata = self.attributes_xdata();
-            match value {
-                Some(value) => {
-                    let values = Dict::from_iter([(name, Value::Binary(value.into()))]);
-                    Request::SetXattr(SetXattr { gfid, flags, values, xdata })
-                }
-                None => Request::RemoveXattr(RemoveXattr { gfid, name: name.into(), xdata }),
-            }
+        let xdata = self.attributes_xdata();
+        let change = match value {
+            Some(value) => XattrChange::Set {
+                values: Dict::from_iter([(name, Value::Binary(value.into()))]),
+                flags,
+                xdata,
+            },
+            None => XattrChange::Remove { name, xdata },
         };
-        let mut change = self.metadata_transaction(at, gfid, None);
-        let done = if let Some(held) = held {
-            change.locks.clear();
-            subvolume.transact_locked(held, caller, &change, request).await
-        } else {
-            subvolume.healer().prepare_metadata_change(inode).await?;
-            subvolume.transact(caller, change, request).await
-        };
-        match done {
+        let mut target = MetadataTarget::of(inode.gfid);
+        match held {
+            Some(held) => target.lock = MetadataLock::Caller(held),
+            None => subvolume.healer().prepare_metadata_change(inode).await?,
+        }
+        match subvolume.change_xattrs(caller, target, &change).await {
             Err(Errno::NODATA) if is_repeated && value.is_none() => Ok(None),
-            done => Ok(attributes_in(&done?)),
+            done => done,
         }
     }
 }

@@ -7,9 +7,10 @@ use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 
 use crate::delegations::Delegations;
+use crate::operation::DataChange;
 use crate::shard::{Blocks, Sharding};
 use crate::subvolume::Subvolume;
-use crate::volume::{DataChange, DataTarget};
+use crate::volume::DataTarget;
 use crate::{Inode, Payload, Result, Volume};
 
 #[derive(Clone)]

@@ -11,8 +11,9 @@ use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, HealEntry, HealJob, HealStatu
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, Inode, Readable};
+use crate::operation::Loc;
 use crate::replicate::Replicate;
-use crate::replicate::{Loc, TransactionType};
+use crate::replicate::TransactionType;
 
 /// The most components of a path. Damaged gfid handles can form a cycle.
 pub(super) const DEPTH_MAX: usize = 2048;

@@ -12,8 +12,9 @@ use crate::brick_set::BrickSet;
 use crate::inode::{is_link, kind};
 use crate::keys::DIRTY;
 use crate::layout::LINK;
+use crate::operation::Loc;
 use crate::replicate::Replicate;
-use crate::replicate::{Loc, TransactionType};
+use crate::replicate::TransactionType;
 use crate::{RawReply, Result};
 
 /// One brick's copy of an inode, as a healer's LOOKUP reports it.

@@ -10,7 +10,7 @@ use super::{ALL_KINDS, ANONYMOUS_INODE_DIR_PREFIX, DIRTY_INDEX, ENTRY_CHANGES_IN
 use crate::errno::{ensure, optional};
 use crate::healer_client::{PENDING_INDEX, servers};
 use crate::inode::DIRECTORY;
-use crate::replicate::Loc;
+use crate::operation::Loc;
 use crate::replicate::Replicate;
 use crate::{CrawlStats, Errno, Result};
 

@@ -15,8 +15,10 @@ use super::{ANONYMOUS_INODE_DIR_PREFIX, BrickCopy, ENTRY_CHANGES_INDEX, HealJob,
 use crate::brick_set::BrickSet;
 use crate::errno::{ensure, optional};
 use crate::inode::DIRECTORY;
+use crate::lock::Lock;
+use crate::operation::Loc;
 use crate::replicate::Replicate;
-use crate::replicate::{Loc, Lock, TransactionType};
+use crate::replicate::TransactionType;
 use crate::{Errno, Result};
 
 /// The XATTROP xdata key that makes a brick purge the directory's granular index once its changelog is zero.

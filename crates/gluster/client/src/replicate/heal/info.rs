@@ -10,8 +10,9 @@ use super::job::blamed;
 use super::{BrickCopy, DIRTY_INDEX};
 use crate::brick_set::BrickSet;
 use crate::healer_client::PENDING_INDEX;
+use crate::operation::Loc;
 use crate::replicate::Replicate;
-use crate::replicate::{Loc, TransactionType};
+use crate::replicate::TransactionType;
 use crate::{Errno, Result};
 
 /// The number of inodes that `heal info` looks up concurrently.

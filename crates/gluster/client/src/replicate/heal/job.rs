@@ -9,10 +9,12 @@ use super::direction::{Direction, PendingMatrix};
 use super::{BrickCopy, DataHeal, MetadataHeal, SET_TIMES, changelog_value};
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
-use crate::healer_client::Dentry;
 use crate::inode::{DIRECTORY, FILE};
 use crate::keys::DIRTY;
-use crate::replicate::{Loc, Lock, Replicate, Replies, TransactionType};
+use crate::locator::Dentry;
+use crate::lock::Lock;
+use crate::operation::Loc;
+use crate::replicate::{Replicate, Replies, TransactionType};
 use crate::{Errno, RawReply, Result};
 
 /// One attempt to heal an inode, on the bricks that were connected when it started.

@@ -10,7 +10,7 @@ use super::vote::{holders, with_gfid};
 use super::{ALL_KINDS, BrickCopy, HealJob, Resolution, ResolveError};
 use crate::errno::ensure;
 use crate::inode::DIRECTORY;
-use crate::replicate::Loc;
+use crate::operation::Loc;
 use crate::replicate::Replicate;
 use crate::{Errno, Result};
 

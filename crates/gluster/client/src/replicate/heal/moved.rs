@@ -8,10 +8,12 @@ use super::vote::{holders, with_gfid};
 use super::{Absence, BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::healer_client::Dentry;
 use crate::inode::DIRECTORY;
+use crate::locator::Dentry;
+use crate::lock::Lock;
+use crate::operation::Loc;
 use crate::replicate::Replicate;
-use crate::replicate::{Loc, Lock, TransactionType};
+use crate::replicate::TransactionType;
 
 /// The most names of one file that are healed before one of them is removed.
 const LINKS_MAX: usize = 64;

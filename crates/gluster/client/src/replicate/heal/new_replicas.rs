@@ -3,14 +3,18 @@
 //! A brick that lacks an inode counts towards no quorum. After `add-brick`, such bricks may outnumber those that have
 //! it. The copies made here are empty and blamed, so they can be locked and record changes, and nothing is read from them.
 
-use gluster_format::fop::{Open, Request, Unlink};
+use gluster_format::fop::{Request, Unlink};
+use gluster_format::open_flags::OpenFlags;
 use gluster_format::{Gfid, ROOT};
 
 use super::BrickCopy;
 use super::anonymous_dir::{DEPTH_MAX, parked_name};
 use crate::brick_set::BrickSet;
-use crate::healer_client::Dentry;
-use crate::replicate::{Loc, Lock, Replicate, Replies, TransactionType};
+use crate::locator::Dentry;
+use crate::lock::Lock;
+use crate::operation::Loc;
+use crate::per_copy::PerCopy;
+use crate::replicate::{Replicate, TransactionType};
 use crate::{Errno, Result};
 
 /// How often a path is healed, because a rename or another healer may interfere.
@@ -35,7 +39,7 @@ fn lacking(copies: &[Result<BrickCopy>]) -> BrickSet {
 
 impl Replicate {
     /// Whether a request has missed its quorum only because some bricks lack the inode.
-    pub fn is_outvoted_by_absence(&self, replies: &Replies) -> bool {
+    pub fn is_outvoted_by_absence<T>(&self, replies: &PerCopy<T>) -> bool {
         let succeeded = replies.succeeded();
         !succeeded.is_empty()
             && !self.has_quorum(succeeded)
@@ -101,10 +105,9 @@ impl Replicate {
     }
 
     /// Opens a file that has no name any more on `sinks`, which lack it. Their copies have a name only until they are open.
-    pub async fn open_nameless(&self, open: &Open<'_>, sinks: BrickSet) -> Result<Replies> {
+    pub async fn open_nameless(&self, gfid: Gfid, flags: OpenFlags, sinks: BrickSet) -> Result<PerCopy<i64>> {
         let directory = self.self_heal.anonymous_dir.as_ref().ok_or(Errno::STALE)?;
-        let gfid = open.gfid;
-        let job = self.start_heal_job(open.gfid)?;
+        let job = self.start_heal_job(gfid)?;
         let copies = self.lookup_copies(Loc::Inode(gfid)).await;
         let source = holders(&copies).iter().next().ok_or(Errno::STALE)?;
         let file = copies[source].as_ref().ok().filter(|it| it.attributes.nlink == 0).ok_or(Errno::STALE)?;
@@ -119,7 +122,7 @@ impl Replicate {
                 let _ = self.create_entry(&job, sink, source, (directory.gfid, &name), file).await;
             }
             let caller = self.healer_caller();
-            let opened = self.call(sinks, &caller, &[], |_| Request::Open(open.clone())).await;
+            let opened = self.open_copies(sinks, &caller, gfid, flags).await;
             let unlink = Unlink { parent: directory.gfid, name: name.as_slice().into(), ..Unlink::default() };
             self.call(new, &caller, &[], |_| Request::Unlink(unlink.clone())).await;
             Ok(opened)

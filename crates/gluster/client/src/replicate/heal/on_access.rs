@@ -12,7 +12,8 @@ use super::{HealState, ResolveError};
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
 use crate::inode::{DIRECTORY, Inode, Readable, kind};
-use crate::replicate::{LookupResult, Replicate};
+use crate::operation::LookupResult;
+use crate::replicate::Replicate;
 use crate::{Errno, Result};
 
 /// The minimum time between two log messages about the same split-brain.

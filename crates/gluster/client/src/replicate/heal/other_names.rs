@@ -8,10 +8,10 @@ use super::vote::{Vote, Voters, holders};
 use super::{BrickCopy, HealJob};
 use crate::Errno;
 use crate::brick_set::BrickSet;
-use crate::healer_client::Dentry;
 use crate::inode::DIRECTORY;
+use crate::locator::Dentry;
 use crate::name_decision::{NAMES_MAX, Standing};
-use crate::replicate::Loc;
+use crate::operation::Loc;
 use crate::replicate::Replicate;
 
 impl Replicate {

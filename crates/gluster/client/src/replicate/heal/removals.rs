@@ -9,8 +9,9 @@ use gluster_format::Gfid;
 
 use crate::Errno;
 use crate::brick_set::BrickSet;
+use crate::lock::Lock;
+use crate::operation::Loc;
 use crate::replicate::Replicate;
-use crate::replicate::{Loc, Lock};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 

@@ -15,8 +15,9 @@ use super::{BrickCopy, HealJob, changelog_value};
 use crate::Errno;
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, SYMBOLIC_LINK, is_link, kind};
+use crate::operation::Loc;
 use crate::replicate::Replicate;
-use crate::replicate::{Loc, TransactionType};
+use crate::replicate::TransactionType;
 use crate::shard_names::reserved_gfid;
 
 /// Locks, striped by gfid, that serialize linking an inode on a sink. Two names of one inode that were

@@ -11,8 +11,9 @@ use uuid::Uuid;
 use super::{ALL_KINDS, BrickCopy, HealJob, HealOutcome};
 use crate::brick_set::BrickSet;
 use crate::inode::{DIRECTORY, FILE};
+use crate::operation::Loc;
 use crate::replicate::Replicate;
-use crate::replicate::{Loc, TransactionType};
+use crate::replicate::TransactionType;
 use crate::shard_names::BLOCK_SIZE;
 use crate::{Errno, Result};
 

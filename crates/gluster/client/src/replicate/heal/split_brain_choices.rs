@@ -12,8 +12,9 @@ use parking_lot::Mutex;
 use super::{Resolution, ResolveError};
 use crate::errno::ensure;
 use crate::inode::FILE;
+use crate::operation::Loc;
 use crate::replicate::Replicate;
-use crate::replicate::{Loc, TransactionType};
+use crate::replicate::TransactionType;
 use crate::{Errno, Result};
 
 /// How long a `replica.split-brain-choice` lasts by default (`AFR_DEFAULT_SPB_CHOICE_TIMEOUT`).

@@ -10,8 +10,8 @@ use gluster_format::dict::{Dict, Value};
 
 use super::BrickCopy;
 use crate::brick_set::BrickSet;
-use crate::healer_client::Dentry;
-use crate::replicate::Loc;
+use crate::locator::Dentry;
+use crate::operation::Loc;
 use crate::replicate::Replicate;
 use crate::{Errno, hash};
 

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::{ArbiterFile, NOTIFY_DOMAIN};
 use crate::Payload;
 use crate::brick_set::BrickSet;
-use crate::lock_request::LockStep;
+use crate::lock::LockStep;
 use crate::transport::Transport;
 
 /// Bounds a healer's wait if the contention notice is lost or switched off.

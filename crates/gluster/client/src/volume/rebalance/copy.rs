@@ -34,7 +34,7 @@ pub(super) async fn copy(
     loop {
         ensure(!progress.stop.load(Relaxed), Errno::INTR)?;
         if is_sparse {
-            offset = from.seek_data(member, offset).await?;
+            offset = from.seek_data(member, offset).await;
         }
         if offset >= attributes.size {
             return Ok(());

@@ -14,7 +14,7 @@ use super::file::Candidate;
 use super::{Outcome, RebalancePlan, RebalanceProgress};
 use crate::errno::{ensure, optional};
 use crate::layout::{Layout, MIGRATING, UNCOMMITTED, VOLUME_COMMIT};
-use crate::replicate::Loc;
+use crate::operation::Loc;
 use crate::volume::listing::{Cursor, DirEntry};
 use crate::volume::subvolume_inode::dht_caller;
 use crate::{Errno, Inode, Result, Volume};
@@ -189,7 +189,7 @@ impl Crawl<'_> {
                 }
                 Ok(())
             };
-            listed.await.inspect_err(|_| volume.close_cursor(directory, &mut cursor))?;
+            listed.await.inspect_err(|_| volume.close_cursor(&mut cursor))?;
             if has_work && self.pass != Pass::Layouts && self.tally.failures == failures {
                 volume.hand_over(directory.gfid, &layout, at).await?;
                 self.set_commit(directory.gfid, &layout, at, plan.commit_hash).await?;

@@ -7,7 +7,7 @@ use gluster_format::rpc::Caller;
 
 use crate::errno::ensure;
 use crate::layout::{HashRange, Layout, UNCOMMITTED};
-use crate::replicate::Loc;
+use crate::operation::Loc;
 use crate::volume::Volume;
 use crate::volume::layouts::{ownership, replicate_from_mds};
 use crate::volume::subvolume_inode::{Xattrs, dht_caller};

@@ -10,12 +10,12 @@ use gluster_format::lease::SHARD_XATTR_PREFIX;
 use super::RebalanceProgress;
 use super::copy::{copy, is_equal};
 use super::open_file::OpenFile;
-use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
+use super::record::{MigrationRecord, Name, ReplicaState};
 use crate::errno::{ensure, optional};
 use crate::inode::is_link;
 use crate::keys::{ONLY_CLOSED, ONLY_LINK_FILE};
-use crate::layout::LINK;
-use crate::replicate::Loc;
+use crate::layout::{LINK, MIGRATION_RECORD};
+use crate::operation::Loc;
 use crate::volume::entry_ops::LINK_MODE;
 use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
 use crate::volume::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller};
@@ -338,7 +338,7 @@ pub(super) async fn remove_retired_source(
     }
     optional(Box::pin(empty_if_stale(source)).await)?;
     // While a client has the inode open, a brick reuses it for any new link file of this gfid.
-    optional(source.remove_xattrs(&[RECORD]).await)?;
+    optional(source.remove_xattrs(&[MIGRATION_RECORD]).await)?;
     for (parent, name) in names {
         source.unlink(*parent, name, &[ONLY_LINK_FILE]).await?;
     }
@@ -368,5 +368,5 @@ async fn empty_if_stale(source: SubvolumeInode<'_>) -> Result<()> {
 }
 
 pub(super) async fn clear_marks(file: SubvolumeInode<'_>) -> Result<()> {
-    file.remove_xattrs(&[LINK, PROTECT_WRITES, RECORD]).await
+    file.remove_xattrs(&[LINK, PROTECT_WRITES, MIGRATION_RECORD]).await
 }

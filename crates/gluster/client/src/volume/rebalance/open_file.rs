@@ -5,26 +5,24 @@ use std::ops::Range;
 use futures_util::future::join_all;
 use gluster_format::brick::{OPEN_COUNT, UNLINKED_LOOKUP};
 use gluster_format::dict::{Dict, Value};
-use gluster_format::fop::{
-    ANONYMOUS_FD, FTruncate, Fsync, Lk, LockCommand, LockKind, LockRange, Lookup, Open, OpenedFd, PrePost,
-    Read, ReadReply, Release, Reply, Request, Seek, SeekOffset, Truncate, Write,
-};
-use gluster_format::lock_domain;
-use gluster_format::open_flags::O_RDWR;
+use gluster_format::fop::{ANONYMOUS_FD, LockCommand, LockKind, LockRange, Lookup, PrePost, Reply, Request};
+use gluster_format::open_flags::{O_RDWR, OpenFlags};
 use gluster_format::rpc::Caller;
+use gluster_format::{Gfid, lock_domain};
 
 use crate::brick_set::BrickSet;
 use crate::errno::ensure;
-use crate::lock_ranges::METADATA_START;
-use crate::replicate::{Lock, Transaction, TransactionType};
+use crate::inode::Fds;
+use crate::lock::Lock;
+use crate::operation::{DataChange, DataOptions};
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
-use crate::{Errno, Payload, Result};
+use crate::{Errno, Payload, ReadBytes, Result};
 
 /// A file that is open on every brick of a subvolume. Being open also keeps clients from removing it as a
 /// stale link file.
 pub(super) struct OpenFile<'a> {
     pub file: SubvolumeInode<'a>,
-    fds: Vec<i64>,
+    fds: Fds,
     connections: Vec<Option<u32>>,
     epoch: u64,
 }
@@ -32,17 +30,14 @@ pub(super) struct OpenFile<'a> {
 impl<'a> SubvolumeInode<'a> {
     pub(super) async fn open(self) -> Result<OpenFile<'a>> {
         let subvolume = self.subvolume();
-        let mut open = OpenFile {
-            file: self,
-            fds: vec![ANONYMOUS_FD; subvolume.member_count()],
-            connections: subvolume.snapshot_connections().connections,
-            epoch: self.volume.transport.epoch(),
-        };
-        let request = |_| Request::Open(Open { gfid: self.gfid, flags: O_RDWR, ..Open::default() });
-        let replies = subvolume.call(self.members(), &dht_caller(), &[], request).await;
-        for (member, answer) in replies.successes() {
-            open.fds[member] = answer.body::<OpenedFd>()?.fd;
+        let connections = subvolume.snapshot_connections().connections;
+        let epoch = self.volume.transport.epoch();
+        let replies = subvolume.open_copies(self.members(), &dht_caller(), self.gfid, O_RDWR).await;
+        let mut fds = vec![ANONYMOUS_FD; subvolume.member_count()];
+        for (member, fd) in replies.successes() {
+            fds[member] = *fd;
         }
+        let open = OpenFile { file: self, fds: Fds::new(self.at, fds), connections, epoch };
         if replies.succeeded() == self.members() {
             return Ok(open);
         }
@@ -81,19 +76,11 @@ impl<'a> SubvolumeInode<'a> {
     }
 
     pub(super) async fn with_metadata_locked<T>(self, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let domain = self.subvolume().name();
-        // Bricks keep this range in a domain of its own.
-        let metadata =
-            Lock::Inode { domain, gfid: self.gfid, range: (METADATA_START, 0), kind: LockKind::Write };
-        self.with_lock(metadata, Box::pin(work)).await
+        self.with_lock(Lock::metadata(self.subvolume().name(), self.gfid, None), Box::pin(work)).await
     }
 
     pub(super) async fn truncate(self, size: u64) -> Result<()> {
-        let locks = vec![Lock::whole(self.subvolume().name(), self.gfid)];
-        let metadata = self.volume.metadata_transaction(self.at, self.gfid, None);
-        let change = Transaction { kind: TransactionType::Data, locks, ..metadata };
-        let request = Truncate { gfid: self.gfid, offset: size, ..Truncate::default() };
-        self.transact(change, Request::Truncate(request)).await.map(drop)
+        self.subvolume().truncate_alone(&dht_caller(), self.gfid, size, self.reach()).await
     }
 
     /// The first brick whose data needs no heal. Fails with EIO if there is none.
@@ -122,42 +109,41 @@ impl OpenFile<'_> {
     }
 
     pub fn close(&self) {
-        let request = |at: usize| {
-            Request::Release(Release { gfid: self.file.gfid, fd: self.fds[at], ..Release::default() })
-        };
-        self.file.subvolume().send(self.connected(), &dht_caller(), request);
+        self.file.subvolume().release_copies(self.connected(), &dht_caller(), self.file.gfid, &self.fds);
     }
 
-    /// Calls `members` through the open descriptors. Checks the connections first, because a new connection
-    /// may use the same descriptor number for another file.
-    async fn call<'r>(
-        &self,
-        members: BrickSet,
-        payload: &[u8],
-        request: impl Fn(i64) -> Request<'r>,
-    ) -> Result<crate::replicate::Replies> {
-        self.check_connections()?;
-        self.file.call(members, payload, |at| request(self.fds[at])).await
+    /// The file and its descriptors. Checks the connections first, because a new connection may use the same descriptor
+    /// number for another file.
+    fn descriptors(&self) -> Result<(Gfid, &Fds)> {
+        self.check_connections().map(|()| (self.file.gfid, &self.fds))
+    }
+
+    /// Fails unless all of `copies` apply the change.
+    async fn change(&self, copies: BrickSet, change: DataChange<'_>) -> Result<()> {
+        let options = DataOptions::through(OpenFlags::NONE);
+        let subvolume = self.file.subvolume();
+        subvolume
+            .change_copies(copies, &dht_caller(), self.descriptors()?, change, options)
+            .await
+            .require(copies)
     }
 
     pub async fn sync(&self) -> Result<()> {
         if !self.file.volume.options.flushes_copies {
             return self.check_connections();
         }
-        let request = |fd| Request::Fsync(Fsync { gfid: self.file.gfid, fd, ..Fsync::default() });
-        self.call(self.file.members(), &[], request).await.map(drop)
+        self.change(self.file.members(), DataChange::Sync { data_only: false }).await
     }
 
     /// Frees the disk space of a migration's retired source by truncating it, since clients may keep it open
     /// for a long time. If this fails, the space is freed when they close it.
     pub async fn free_blocks(&self) {
-        let request = |fd| Request::FTruncate(FTruncate { gfid: self.file.gfid, fd, ..FTruncate::default() });
-        let _ = self.call(self.file.members(), &[], request).await;
+        let _ = self.change(self.file.members(), DataChange::Truncate(0)).await;
     }
 
     /// Whether a client has the file open too, which may be unlinked.
     pub async fn has_other_holders(&self) -> bool {
-        let xdata: Dict<'_> =
+        let xdata =
             Dict::from_iter([UNLINKED_LOOKUP, OPEN_COUNT].map(|key| (key.as_bytes(), Value::Uint(4))));
         let request = Request::Lookup(Lookup { gfid: self.file.gfid, xdata, ..Lookup::default() });
         // A disperse set would combine the replies.
@@ -174,52 +160,49 @@ impl OpenFile<'_> {
     /// one.
     pub async fn posix_lock(&self, command: LockCommand, kind: LockKind) -> Result<()> {
         let gfid = self.file.gfid;
-        let kind = kind as u32;
         let caller = Caller { lock_owner: gfid.to_vec().into(), ..dht_caller() };
-        let request = |at: usize| {
-            let range = LockRange { kind, owner: caller.lock_owner.clone(), ..LockRange::default() };
-            Request::Lk(Lk { gfid, fd: self.fds[at], command: command as u32, kind, range, ..Lk::default() })
-        };
-        let replies = self.file.subvolume().call(self.connected(), &caller, &[], request).await;
-        if command == LockCommand::Get {
-            for (_, answer) in replies.successes() {
-                if answer.body::<LockRange<'_>>()?.kind != LockKind::Unlock as u32 {
-                    return Err(Errno::AGAIN);
-                }
-            }
-        }
+        let range = LockRange { kind: kind as u32, owner: caller.lock_owner.clone(), ..LockRange::default() };
+        let subvolume = self.file.subvolume();
+        let replies = subvolume
+            .lock_copies(self.connected(), &caller, (gfid, &self.fds), command, &range, &Dict::default())
+            .await;
+        let is_taken = replies.successes().any(|(_, found)| found.kind != LockKind::Unlock as u32);
+        ensure(command != LockCommand::Get || !is_taken, Errno::AGAIN)?;
         replies.require(self.file.members())
     }
 
     /// Reads a block from each of `members`. Fails with EBUSY if the file has been truncated.
     pub(super) async fn read(&self, members: BrickSet, block: &Range<u64>) -> Result<Vec<Vec<u8>>> {
-        let gfid = self.file.gfid;
-        let offset = block.start;
         let size = (block.end - block.start) as u32;
-        let request = |fd| Request::Read(Read { gfid, fd, offset, size, ..Read::default() });
-        let replies = self.call(members, &[], request).await?;
-        let blocks = replies.successes().map(|(_, answer)| {
-            let (reply, bytes) = answer.decode::<ReadReply<'_>>()?;
-            bytes.get(..size as usize).filter(|_| reply.size == size).map(<[u8]>::to_vec).ok_or(Errno::BUSY)
-        });
-        blocks.collect()
+        let subvolume = self.file.subvolume();
+        let replies =
+            subvolume.read_copies(members, &dht_caller(), self.descriptors()?, block.start, size).await;
+        replies.require(members)?;
+        let whole = |(_, read): (usize, &ReadBytes)| {
+            ensure(read.bytes().len() == size as usize, Errno::BUSY).map(|()| read.bytes().to_vec())
+        };
+        replies.successes().map(whole).collect()
     }
 
     pub(super) async fn write(&self, offset: u64, bytes: &[u8]) -> Result<()> {
-        let gfid = self.file.gfid;
-        let size = bytes.len() as u32;
-        let request = |fd| Request::Write(Write { gfid, fd, offset, size, ..Write::default() });
-        self.call(self.file.subvolume().data_members(), bytes, request).await.map(drop)
+        self.change(self.file.subvolume().data_members(), DataChange::Write { offset, bytes: bytes.into() })
+            .await
     }
 
-    /// Like `SEEK_DATA`, but returns `u64::MAX` if only a hole follows.
-    pub(super) async fn seek_data(&self, member: BrickSet, offset: u64) -> Result<u64> {
-        let request = |fd| Request::Seek(Seek { gfid: self.file.gfid, fd, offset, ..Seek::default() });
-        match self.call(member, &[], request).await {
-            Ok(replies) => Ok(replies.into_best(member)?.body::<SeekOffset>()?.offset.max(offset)),
-            Err(Errno::NXIO) => Ok(u64::MAX),
-            // Fall back to reading the hole, which is slower but reports real errors.
-            Err(_) => Ok(offset),
+    /// Like `SEEK_DATA`, but returns `u64::MAX` if only a hole follows. After an error it returns `offset`: reading the
+    /// hole is slower, but reports real errors.
+    pub(super) async fn seek_data(&self, member: BrickSet, offset: u64) -> u64 {
+        let Ok(file) = self.descriptors() else { return offset };
+        match self
+            .file
+            .subvolume()
+            .seek_data_in_copies(member, &dht_caller(), file, offset)
+            .await
+            .into_best(member)
+        {
+            Ok(found) => found.max(offset),
+            Err(Errno::NXIO) => u64::MAX,
+            Err(_) => offset,
         }
     }
 }

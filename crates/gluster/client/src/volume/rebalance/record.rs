@@ -5,17 +5,13 @@ use gluster_format::{Gfid, brick};
 
 use crate::Result;
 use crate::inode::is_link;
-use crate::layout::LINK;
+use crate::layout::{LINK, MIGRATION_RECORD};
 use crate::volume::migration::is_phase_one;
 use crate::volume::subvolume_inode::{SubvolumeInode, Xattrs};
 
-/// The xattr that records a migration's state. Upstream's clients hide it, and upstream's self-heal copies
-/// it.
-pub(in crate::volume) const RECORD: &str = "trusted.glusterfs.dht.migration";
-
 pub(super) type Name = (Gfid, Vec<u8>);
 
-/// A copy's role and progress in a migration, as stored in [`RECORD`].
+/// A copy's role and progress in a migration, as stored in [`MIGRATION_RECORD`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum MigrationRecord {
     /// `mode` is from before the phase-1 bits were added.
@@ -28,7 +24,7 @@ pub(super) enum MigrationRecord {
 
 impl MigrationRecord {
     pub fn from_xattrs(xattrs: &Xattrs) -> Option<Self> {
-        match std::str::from_utf8(xattrs.get(RECORD.as_bytes())?).ok()? {
+        match std::str::from_utf8(xattrs.get(MIGRATION_RECORD.as_bytes())?).ok()? {
             "partial" => Some(Self::Partial),
             "verified" => Some(Self::Verified),
             text => Some(Self::Source { mode: u32::from_str_radix(text.strip_prefix("source ")?, 8).ok()? }),
@@ -41,7 +37,7 @@ impl MigrationRecord {
             Self::Partial => "partial".to_owned(),
             Self::Verified => "verified".to_owned(),
         };
-        on.set_xattr(RECORD, text.as_bytes()).await
+        on.set_xattr(MIGRATION_RECORD, text.as_bytes()).await
     }
 }
 
@@ -73,15 +69,16 @@ impl ReplicaState {
 
 impl SubvolumeInode<'_> {
     pub(super) async fn inspect(self) -> Result<Vec<ReplicaState>> {
-        let replicas = self.replicas(&[RECORD, LINK]).await?.into_iter().map(|(attributes, xattrs)| {
-            let link = xattrs.get(LINK.as_bytes()).map(|name| String::from_utf8_lossy(name));
-            ReplicaState {
-                attributes,
-                record: MigrationRecord::from_xattrs(&xattrs),
-                has_link_to: link.is_some(),
-                link_to: link.and_then(|name| self.volume.subvolume_named(name.trim_end_matches('\0'))),
-            }
-        });
+        let replicas =
+            self.replicas(&[MIGRATION_RECORD, LINK]).await?.into_iter().map(|(attributes, xattrs)| {
+                let link = xattrs.get(LINK.as_bytes()).map(|name| String::from_utf8_lossy(name));
+                ReplicaState {
+                    attributes,
+                    record: MigrationRecord::from_xattrs(&xattrs),
+                    has_link_to: link.is_some(),
+                    link_to: link.and_then(|name| self.volume.subvolume_named(name.trim_end_matches('\0'))),
+                }
+            });
         Ok(replicas.collect())
     }
 

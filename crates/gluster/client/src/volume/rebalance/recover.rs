@@ -7,9 +7,9 @@ use gluster_format::iatt::Iatt;
 
 use super::copy::is_equal;
 use super::migrate::{Migration, clear_marks, remove_retired_source};
-use super::record::{MigrationRecord, Name, RECORD, ReplicaState};
+use super::record::{MigrationRecord, Name, ReplicaState};
 use crate::errno::optional;
-use crate::layout::LINK;
+use crate::layout::{LINK, MIGRATION_RECORD};
 use crate::volume::Volume;
 use crate::volume::entry_ops::LINK_MODE;
 use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
@@ -151,7 +151,7 @@ async fn roll_back(
 
 async fn empty_destination(destination: SubvolumeInode<'_>) -> Result<()> {
     destination.truncate(0).await?;
-    destination.remove_xattrs(&[PROTECT_WRITES, RECORD]).await
+    destination.remove_xattrs(&[PROTECT_WRITES, MIGRATION_RECORD]).await
 }
 
 /// Clears a source's phase-1 bits and migration xattrs.

@@ -2,7 +2,7 @@
 //! inode is recreated with its gfid and then removed from the source. An interrupted migration leaves two
 //! equal inodes, and is simply repeated.
 
-use gluster_format::fop::{Link, MkNod, ReadLink, Request, SymLink, Target};
+use gluster_format::dict::Dict;
 use gluster_format::iatt::Iatt;
 
 use super::record::Name;
@@ -10,7 +10,7 @@ use crate::brick_set::BrickSet;
 use crate::errno::{ensure, optional};
 use crate::inode::{SYMBOLIC_LINK, kind};
 use crate::keys::ONLY_LINK_FILE;
-use crate::replicate::Loc;
+use crate::operation::{Loc, NewInode};
 use crate::volume::entry_ops::gfid_xdata;
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
 use crate::{Errno, Result};
@@ -69,18 +69,17 @@ async fn remove_link_files<'n>(destination: SubvolumeInode<'_>, names: &'n [Name
 }
 
 async fn create(file: SubvolumeInode<'_>, (parent, name): &Name, like: &Iatt, target: &[u8]) -> Result<()> {
-    let parent = *parent;
-    let name = &name[..];
-    let xdata = gfid_xdata(file.gfid);
-    let request = if optional(file.lookup().await)?.is_some() {
-        Request::Link(Link { gfid: file.gfid, new_parent: parent, new_name: name.into(), ..Link::default() })
+    let (inode, xdata) = if optional(file.lookup().await)?.is_some() {
+        (NewInode::FurtherName { kind: kind(like.mode) }, Dict::default())
     } else if kind(like.mode) == SYMBOLIC_LINK {
-        Request::SymLink(SymLink { parent, name: name.into(), umask: 0, target: target.into(), xdata })
+        (NewInode::SymbolicLink { target, umask: 0 }, gfid_xdata(file.gfid))
     } else {
-        let dev = like.device_number().into();
-        Request::MkNod(MkNod { parent, dev, mode: like.mode, umask: 0, name: name.into(), xdata })
+        (
+            NewInode::Node { mode: like.mode, umask: 0, dev: like.device_number().into() },
+            gfid_xdata(file.gfid),
+        )
     };
-    file.create(parent, name, kind(like.mode), request).await
+    file.make((*parent, name), inode, xdata).await
 }
 
 /// The target of a symbolic link; empty for any other file type.
@@ -88,7 +87,7 @@ async fn read_target(file: SubvolumeInode<'_>, attributes: &Iatt) -> Result<Vec<
     if kind(attributes.mode) != SYMBOLIC_LINK {
         return Ok(Vec::new());
     }
-    let request = |_| Request::ReadLink(ReadLink { gfid: file.gfid, size: 4096, ..ReadLink::default() });
-    let answer = file.call(file.members(), &[], request).await?.into_best(BrickSet::NONE)?;
-    Ok(answer.body::<Target<'_>>()?.path.into_owned())
+    let targets = file.subvolume().targets_of_copies(file.members(), &dht_caller(), file.gfid).await;
+    targets.require(file.members())?;
+    targets.into_best(BrickSet::NONE)
 }

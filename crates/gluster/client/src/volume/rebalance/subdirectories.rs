@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use gluster_format::Gfid;
 
-use crate::replicate::Loc;
+use crate::operation::Loc;
 use crate::subvolume::Subvolume;
 use crate::volume::Volume;
 use crate::volume::entry_ops::is_directory;
@@ -37,7 +37,7 @@ impl Volume {
             }
             Ok(())
         };
-        list.await.inspect_err(|_| self.close_cursor(directory, &mut cursor))
+        list.await.inspect_err(|_| self.close_cursor(&mut cursor))
     }
 }
 

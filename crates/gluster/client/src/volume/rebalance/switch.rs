@@ -4,9 +4,11 @@
 //! it dies in between, replicas disagree on which copy is the file, and recovery could not tell which copy
 //! has the newer xattrs. A client therefore finishes the switch first.
 
-use super::record::{MigrationRecord, RECORD};
+use super::record::MigrationRecord;
 use crate::errno::{ensure, optional};
-use crate::replicate::{HeldLocks, LookupResult};
+use crate::layout::MIGRATION_RECORD;
+use crate::lock::HeldLocks;
+use crate::operation::LookupResult;
 use crate::volume::Volume;
 use crate::{Errno, Inode, Result};
 
@@ -24,8 +26,7 @@ impl Volume {
     ) -> Result<HeldLocks<'v>> {
         let mut attempts: usize = 0;
         loop {
-            let change = self.metadata_transaction(at, inode.gfid, None);
-            let held = self.subvolumes[at].lock(change.locks).await?;
+            let held = self.subvolumes[at].lock_metadata(inode.gfid, None).await?;
             let is_switching = async {
                 let found = self.inode_on(at, inode.gfid).lookup().await?;
                 if found.link_to.is_some() {
@@ -57,7 +58,7 @@ impl Volume {
             return Ok(false);
         };
         for at in [at, other] {
-            let replicas = self.inode_on(at, inode.gfid).reachable_replicas(&[RECORD]).await?;
+            let replicas = self.inode_on(at, inode.gfid).reachable_replicas(&[MIGRATION_RECORD]).await?;
             let mut records = replicas.iter().filter_map(|(_, xattrs)| MigrationRecord::from_xattrs(xattrs));
             if records.any(|record| record == MigrationRecord::Verified) {
                 return Ok(true);
