@@ -265,7 +265,7 @@ codes! {
     POOL_NO_QUORUM: Warning "pool-no-quorum"
         "No majority of the pool's servers is reachable. Volumes are served, but cannot be changed."
         "Start glusterd on the missing servers; see `gluster peer status`.";
-    POOL_NOT_ADOPTED: Info "pool-not-adopted"
+    POOL_NOT_ADOPTED: Warning "pool-not-adopted"
         "This glusterd serves volumes that GlusterFS's own has left. Until the pool is adopted it cannot \
          ask the other servers, so only this server's bricks are checked."
         "When every server runs Lockstep's glusterd, run `gluster adopt`.";

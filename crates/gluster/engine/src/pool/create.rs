@@ -74,7 +74,7 @@ impl std::fmt::Display for NewBrick {
 }
 
 /// Whether `above` is `path` or one of its ancestors.
-fn is_ancestor_or_same(above: &str, path: &str) -> bool {
+pub(super) fn is_ancestor_or_same(above: &str, path: &str) -> bool {
     let rest = path.strip_prefix(above.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

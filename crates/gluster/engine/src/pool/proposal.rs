@@ -54,7 +54,7 @@ impl Pool {
             Change::Snapshot(SnapshotChange::Exchange(restoration)) => {
                 check_volfile_names(&self.snapshot(&restoration.name)?.origin, &restoration.bricks)
             }
-            Change::HandBack => self.check_snapshot_servers(),
+            Change::HandBack => self.check_snapshots_for_hand_back(),
             _ => Ok(()),
         }
     }

@@ -13,6 +13,7 @@ use gluster_conf::options;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::create::is_ancestor_or_same;
 use super::set::replace;
 use super::{Pool, Restoration};
 use crate::store;
@@ -109,8 +110,33 @@ impl Pool {
         snapshot.volume.bricks.iter().filter(|brick| self.peer(brick.server).is_none())
     }
 
-    /// Refuses a hand-back with a snapshot that names a server which GlusterFS would not know.
-    pub(super) fn check_snapshot_servers(&self) -> Result<(), Refusal> {
+    /// The snapshots with a directory that a volume uses too, each with that brick of the volume. GlusterFS allows that,
+    /// because it knows neither reflink snapshots nor undo points.
+    pub fn snapshots_in_use(&self) -> Vec<(&Snapshot, &Brick)> {
+        let is_reused = |kept: &Brick, used: &Brick| {
+            kept.server == used.server
+                && (is_ancestor_or_same(&kept.path, &used.path)
+                    || !kept.is_copy() && is_ancestor_or_same(&used.path, &kept.path))
+        };
+        let reused_brick = |snapshot: &Snapshot| {
+            let mut used = self.volumes.iter().flat_map(|volume| &volume.bricks);
+            used.find(|used| snapshot.volume.bricks.iter().any(|kept| is_reused(kept, used)))
+        };
+        self.snapshots.iter().filter_map(|snapshot| Some((snapshot, reused_brick(snapshot)?))).collect()
+    }
+
+    /// Refuses a hand-back with a snapshot that GlusterFS could not use, or could overwrite.
+    pub(super) fn check_snapshots_for_hand_back(&self) -> Result<(), Refusal> {
+        for snapshot in self.snapshots.iter().filter(|snapshot| snapshot.is_undo_point()) {
+            if let Some(brick) = snapshot.volume.bricks.iter().find(|brick| !brick.is_copy()) {
+                return Refusal::new(format!(
+                    "GlusterFS would not know that snapshot {0} keeps its files in {brick}, and could make that a brick again. \
+                     Restore the snapshot if you need it. Otherwise run `gluster snapshot delete {0}`, which leaves that \
+                     directory as it is",
+                    snapshot.name
+                ));
+            }
+        }
         for snapshot in self.snapshots.iter().filter(|snapshot| snapshot.suits_glusterfs()) {
             if let Some(brick) = self.detached_bricks(snapshot).next() {
                 return Refusal::new(format!(

@@ -23,13 +23,25 @@ use super::proposer::Proposer;
 use super::replicas::DataLoss;
 use super::servers::Servers;
 use super::takeover::{self, volumes_digest};
-use super::{holding, raft_log_path, resolve};
+use super::{holding, raft_log_path, resolve, snapshots};
 
 /// How long `hand-back` waits for all servers to write their stores.
 const HAND_BACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval at which `gluster hand-back` asks the servers whether they have written their store files.
 const POLL: Duration = Duration::from_millis(100);
+
+fn describe_hidden_snapshots(pool: &Pool) -> Option<String> {
+    let hidden = pool.snapshots.iter().filter(|snapshot| !snapshot.suits_glusterfs());
+    let names: Vec<&str> = hidden.map(|snapshot| snapshot.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "stop this glusterd on each server and start GlusterFS's in its place. That will not list these snapshots, which \
+             keep their space and return with the next adoption: {}",
+            names.join(", ")
+        )
+    })
+}
 
 /// Executes `gluster adopt` and `gluster hand-back` for the whole pool.
 pub struct Adoption {
@@ -78,7 +90,9 @@ impl Adoption {
                         problems.extend(refusal.0.lines().map(|line| format!("{}: {line}", peer.name())));
                     }
                     Ok(_) => problems.push(format!(
-                        "{0}: it belongs to an adopted pool. If that is this one, run 'gluster volume sync {0}' here",
+                        "{0}: it belongs to an adopted pool. If that is this one, and its volumes are the current ones, run 'gluster \
+                         volume sync {0}' here. If GlusterFS has changed the volumes since, stop the glusterd on {0}, and run \
+                         'gluster adopt force'",
                         peer.name()
                     )),
                     Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
@@ -124,7 +138,11 @@ impl Adoption {
                 Ok(InvitationReply::Member { .. }) => Ok(()),
                 Ok(InvitationReply::Joined { .. }) => self.proposer.admit(peer.clone()),
                 Ok(InvitationReply::Refused(refusal)) => Err(refusal),
-                Ok(_) => Refusal::new("it belongs to another pool"),
+                Ok(_) => Refusal::new(format!(
+                    "it belongs to another pool. If that is an earlier adoption of this one, stop its glusterd, remove {} \
+                     there, and start it again before the sync",
+                    raft_log_path(&self.local.settings).display()
+                )),
                 Err(error) => Refusal::new(error.to_string()),
             };
             if let Err(refusal) = outcome {
@@ -183,10 +201,11 @@ impl Adoption {
     }
 
     /// `gluster hand-back`: after this succeeds, GlusterFS's `glusterd` can replace this one on every server.
+    /// Returns a remark on the snapshots that it will not see.
     ///
     /// # Errors
     /// If some servers have not written their stores. The message names them.
-    pub fn hand_back(&self) -> Result<(), Refusal> {
+    pub fn hand_back(&self) -> Result<Option<String>, Refusal> {
         // A repeated command asks too, because a server may have been down for the first.
         let servers: Vec<_> = self.local.pool().peers.iter().map(|peer| peer.id).collect();
         for (_, reply) in self.servers.request_all(servers.into_iter(), |_| PeerRequest::CheckHandBack) {
@@ -206,7 +225,7 @@ impl Adoption {
             let late = replies.iter().filter(|(_, reply)| !matches!(reply, Ok(PeerReply::Done)));
             let late: Vec<&str> = late.filter_map(|(id, _)| Some(pool.peer(*id)?.name())).collect();
             if late.is_empty() {
-                return Ok(());
+                return Ok(describe_hidden_snapshots(&pool));
             }
             if Instant::now() > until {
                 return Refusal::new(format!(
@@ -226,6 +245,7 @@ impl Adoption {
         let mut lines: Vec<String> = own.map(|finding| finding.setting.to_string()).collect();
         lines.extend(takeover::peer_problems(&self.local.settings));
         lines.extend(takeover::outdated_definitions(&self.local, pool));
+        lines.extend(snapshots::reuse_problems(&self.local.settings, pool));
         for volume in &pool.volumes {
             let named = |finding: Finding| format!("volume {}: {}", volume.name, finding.setting);
             lines.extend(volume.findings().into_iter().map(named));

@@ -133,7 +133,7 @@ impl Commands {
             Request::Adopt { force } => {
                 return self.adoption.adopt(force, loss).map(|remark| Response::Done { remark });
             }
-            Request::HandBack => self.adoption.hand_back()?,
+            Request::HandBack => return self.adoption.hand_back().map(|remark| Response::Done { remark }),
             Request::SwitchBrick { brick, implementation, force } => {
                 self.brick_changes.switch(&pool, &brick, implementation, force)?
             }

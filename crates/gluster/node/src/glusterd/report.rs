@@ -64,7 +64,7 @@ impl Reporter {
         });
         NodeTls::system().report(&mut subject, links);
         if !self.consensus.is_member() {
-            subject.raise(&condition::POOL_NOT_ADOPTED, "bricks on other servers are assumed to be up");
+            subject.raise(&condition::POOL_NOT_ADOPTED, "bricks on other servers are not checked");
             return subject;
         }
         let up = servers.len();
@@ -126,7 +126,8 @@ impl Reporter {
             subject.raise(&condition::VOLUME_STOPPED, format!("it is not started{doubt}"));
             return subject;
         }
-        check_bricks(&mut subject, volume, servers);
+        let checked_server = if self.consensus.is_member() { None } else { Some(self.local.id) };
+        check_bricks(&mut subject, volume, servers, checked_server);
         for brick in self.local.bricks(volume) {
             if let pending @ 1.. = self.original_bricks.pending_heals(brick) {
                 let reason = format!("{} to be healed from {brick}", count(pending as u64, "file"));
@@ -234,22 +235,33 @@ fn check_snapshots(subject: &mut Subject, volume: &Volume, pool: &Pool) {
     }
 }
 
-fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &DownBricks) {
-    let mut up = Vec::new();
+/// With `only_server`, the bricks of other servers count neither as up nor as down.
+fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &DownBricks, only_server: Option<Uuid>) {
+    let mut may_be_up = Vec::new();
+    let mut unchecked = 0;
     for brick in &volume.bricks {
+        if only_server.is_some_and(|server| server != brick.server) {
+            may_be_up.push(true);
+            unchecked += 1;
+            continue;
+        }
         let name = brick.to_string();
         let fault = match servers.get(&brick.server) {
             None => Some(format!("the server of {name} does not answer")),
             Some(down) => down.contains(&name).then(|| format!("{name} is not running")),
         };
-        up.push(fault.is_none());
+        may_be_up.push(fault.is_none());
         subject.measure_with(&metric::BRICK_UP, &[("brick", &name)], fault.is_none());
         if let Some(reason) = fault {
             subject.raise_for(&condition::VOLUME_BRICK_DOWN, &name, reason);
         }
     }
     let count_up = |bricks: &[bool]| bricks.iter().filter(|is_up| **is_up).count();
-    subject.state += &format!(", {} of {} up", count_up(&up), count(up.len() as u64, "brick"));
+    let all = count(volume.bricks.len() as u64, "brick");
+    subject.state += &format!(", {} of {all} up", count_up(&may_be_up) - unchecked);
+    if unchecked > 0 {
+        subject.state += &format!(", {unchecked} not checked");
+    }
     if volume.has_foreign_layout() {
         return;
     }
@@ -263,7 +275,7 @@ fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &DownBricks) {
         let replicas = (1..=size).find(|up| quorum.is_met(*up, size, has_first));
         subject.set(key, volume.disperse_quorum().or(replicas).unwrap_or(size));
     }
-    for (number, set) in up.chunks_exact(size).enumerate() {
+    for (number, set) in may_be_up.chunks_exact(size).enumerate() {
         let has_data = set[..size - usize::from(volume.geometry.has_arbiter())].contains(&true);
         let is_available = match volume.disperse_quorum() {
             Some(needed) => count_up(set) >= needed,

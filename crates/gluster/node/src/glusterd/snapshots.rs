@@ -24,7 +24,7 @@ pub use housekeeping::Housekeeping;
 pub use lvm::is_mounted;
 pub use orders::SnapshotOrders;
 pub use participant::{Participant, SnapshotReply, SnapshotRequest};
-pub use serving::{SnapshotServing, read_stored, stored_directories};
+pub use serving::{SnapshotServing, read_stored, reuse_problems, stored_directories};
 pub use watch::SnapshotWatch;
 
 fn now() -> jiff::Timestamp {

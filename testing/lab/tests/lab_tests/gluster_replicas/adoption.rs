@@ -181,6 +181,57 @@ fn a_store_that_has_changed_without_a_hand_back_is_not_overwritten() {
 }
 
 #[test]
+fn a_server_with_the_log_of_an_earlier_adoption_returns_as_advised() {
+    if !can_run("a_server_with_the_log_of_an_earlier_adoption_returns_as_advised") {
+        return;
+    }
+    let lab = pool("earlier");
+    on_all(&lab, STOP_GLUSTERD);
+    for server in ["a", "b"] {
+        lab.inside(server, &format!("rm -r /var/lib/glusterd/lockstep; {START_GLUSTERD}"));
+    }
+    let status = lab.expect_status("a", "lockstep status", 1);
+    assert!(status.contains("1 of 3 bricks up, 2 not checked"), "{status}");
+    gluster(&lab, "a", "adopt force");
+    gluster(&lab, "a", "volume set v network.ping-timeout 23");
+
+    lab.inside("c", START_GLUSTERD);
+    is_refused(&lab, "a", "adopt", "remove /var/lib/glusterd/lockstep/pool there");
+    lab.inside("c", &format!("{STOP_GLUSTERD}; rm /var/lib/glusterd/lockstep/pool; {START_GLUSTERD}"));
+    gluster(&lab, "c", "volume sync a");
+    lab.wait_until(TIMEOUT, "c", "gluster volume info v | grep -x 'network.ping-timeout: 23'");
+    lab.wait_until(TIMEOUT, "a", HAS_ALL_PEERS);
+}
+
+#[test]
+fn a_snapshot_whose_directory_has_become_a_brick_is_not_adopted() {
+    if !can_run("a_snapshot_whose_directory_has_become_a_brick_is_not_adopted") {
+        return;
+    }
+    let lab = servers("reused", &["a"]);
+    lab.inside("a", "umount /bricks && mkfs.xfs -qf /dev/xvdb && mount /dev/xvdb /bricks");
+    for command in ["volume create v a:/bricks/v", "volume start v", "snapshot create s v no-timestamp"] {
+        gluster(&lab, "a", command);
+    }
+    gluster(&lab, "a", "volume stop v");
+    lab.inside("a", "cp -a /var/lib/glusterd/vols/v /root/v");
+    gluster(&lab, "a", "snapshot restore s");
+    is_refused(&lab, "a", "hand-back", "gluster snapshot delete before-restore-v-1");
+
+    // Without a hand-back, GlusterFS can give the volume its former directory again.
+    lab.inside(
+        "a",
+        &format!("{STOP_GLUSTERD}; cd /var/lib/glusterd; rm -r lockstep/pool vols/v; cp -a /root/v vols"),
+    );
+    lab.inside("a", &format!("rm /bricks/v/.glusterfs/lockstep-volume; {START_GLUSTERD}"));
+    let stored = "/var/lib/glusterd/lockstep/snaps/before-restore-v-1";
+    is_refused(&lab, "a", "adopt", &format!("move {stored} away"));
+    lab.inside("a", &format!("{STOP_GLUSTERD}; mv {stored} /root; {START_GLUSTERD}"));
+    gluster(&lab, "a", "adopt");
+    assert!(gluster(&lab, "a", "snapshot list").contains("No snapshots present"));
+}
+
+#[test]
 fn a_server_gives_up_a_brick_of_its_own_definition_only_on_request() {
     if !can_run("a_server_gives_up_a_brick_of_its_own_definition_only_on_request") {
         return;

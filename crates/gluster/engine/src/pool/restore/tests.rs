@@ -449,3 +449,30 @@ fn restore_at_random(site: &mut Site, rng: &mut Rng) -> bool {
     }
     true
 }
+
+#[test]
+fn glusterfs_gets_no_chance_to_reuse_the_directories_of_an_undo_point() {
+    let mut site = with_snapshot(Geometry::replicated(2), &[1, 2]);
+    assert_eq!(site.pool.check_proposal(&Change::HandBack), Ok(()));
+    site.restore("monday", &[]);
+    let refusal = site.pool.check_proposal(&Change::HandBack).unwrap_err().0;
+    assert!(refusal.contains("gluster snapshot delete before-restore-v-1"), "{refusal}");
+    // After the undo, the next undo point has only copies.
+    site.restore("before-restore-v-1", &[]);
+    assert_eq!(site.pool.check_proposal(&Change::HandBack), Ok(()));
+}
+
+#[test]
+fn a_snapshot_whose_directory_a_volume_uses_is_found() {
+    let mut site = with_snapshot(Geometry::replicated(2), &[1, 2]);
+    let former = site.volume().bricks[1].clone();
+    site.restore("monday", &[]);
+    assert_eq!(site.pool.snapshots_in_use(), []);
+    for path in [former.path.clone(), format!("{}/below", former.path)] {
+        let reused = Brick { path, ..former.clone() };
+        site.pool.volumes[0].bricks[1] = reused.clone();
+        assert_eq!(site.pool.snapshots_in_use(), [(&site.pool.snapshots[0], &reused)]);
+    }
+    site.pool.volumes[0].bricks[1] = Brick { server: server(3), ..former };
+    assert_eq!(site.pool.snapshots_in_use(), []);
+}

@@ -57,16 +57,17 @@ impl PeerAdmin {
             ))
         } else if self.is_reachable(peer) {
             return RejoinReply::NotMissed;
-        } else if let Some((volume, _)) = request.volumes.iter().find(|(_, id)| !is_known(*id)) {
-            Refusal::new(format!(
-                "this server has the volume {volume}, which the pool does not have. Stop glusterd, move vols/{volume} out of its \
-                 working directory, and try again"
-            ))
         } else if let Some(loss) = pool.volumes.iter().find_map(|volume| loss_of_definition(&request, volume))
         {
             Refusal::new(format!(
                 "{loss}. Compare 'gluster volume info' on both. If the pool's is right, run 'gluster --accept-data-loss volume \
                  sync' here"
+            ))
+        } else if let Some((volume, _)) = request.volumes.iter().find(|(_, id)| !is_known(*id)) {
+            Refusal::new(format!(
+                "this server has the volume {volume}, which the pool does not have. If it is still in use, the pool's \
+                 definitions are the outdated ones. Otherwise stop glusterd, move vols/{volume} out of its working directory, \
+                 and try again"
             ))
         } else {
             self.invite_back(peer, address, Some(request.token))

@@ -39,6 +39,25 @@ pub fn stored_directories(settings: &Settings) -> impl Iterator<Item = PathBuf> 
     SHELVES.iter().flat_map(|shelf| subdirectories(&settings.directory.join(shelf)))
 }
 
+/// A snapshot's directory, relative to the working directory.
+fn place_in_store(snapshot: &Snapshot) -> PathBuf {
+    Path::new(SHELVES[usize::from(!snapshot.suits_glusterfs())]).join(&snapshot.name)
+}
+
+/// One line for each stored snapshot that has lost a directory to a volume. A restore would mix that volume's files with
+/// the snapshot's.
+pub fn reuse_problems(settings: &Settings, pool: &Pool) -> Vec<String> {
+    let describe = |(snapshot, brick): (&Snapshot, &Brick)| {
+        format!(
+            "snapshot {} is no longer whole, because {brick} is a volume's brick now. To forget the snapshot, move {} away \
+             on all servers, and restart glusterd. Leave the directories of all bricks as they are",
+            snapshot.name,
+            settings.directory.join(place_in_store(snapshot)).display()
+        )
+    };
+    pool.snapshots_in_use().into_iter().map(describe).collect()
+}
+
 /// Reads the snapshot that is stored in `directory`.
 pub fn read_stored(directory: &Path) -> anyhow::Result<Snapshot> {
     let volume = subdirectories(directory).find(|path| path.join("info").exists());
@@ -62,8 +81,7 @@ impl SnapshotServing {
 
     /// The settings with which paths are those of the snapshot's volume.
     fn settings(&self, snapshot: &Snapshot) -> Settings {
-        let shelf = Path::new(SHELVES[usize::from(!snapshot.suits_glusterfs())]);
-        Settings { volumes: shelf.join(&snapshot.name), ..self.local.settings.clone() }
+        Settings { volumes: place_in_store(snapshot), ..self.local.settings.clone() }
     }
 
     pub fn processes(&self, snapshot: &Snapshot) -> Processes {
@@ -131,7 +149,8 @@ impl SnapshotServing {
             if is_replicated && let Err(error) = self.write(snapshot, pool) {
                 tracing::error!("cannot store snapshot {}: {error}", snapshot.name);
             }
-            if snapshot.volume.state == VolumeState::Started {
+            let is_reused = pool.snapshots_in_use().iter().any(|(other, _)| other.id == snapshot.id);
+            if snapshot.volume.state == VolumeState::Started && !is_reused {
                 self.start(snapshot);
                 continue;
             }
