@@ -53,6 +53,8 @@ const LAYERS: &[(Layer, &[&str])] = &[
             "drbd-engine",
             "gluster-client",
             "gluster-engine",
+            "gluster-repair",
+            "gluster-sets",
         ],
     ),
     (
@@ -156,9 +158,12 @@ const WITHIN_LAYER: &[(&str, &str)] = &[
     ("cluster-controller", "cluster-scheduler"),
     ("fuse", "block"),
     ("gfs2-check", "gfs2-fs"),
+    ("gluster-client", "gluster-sets"),
     ("gluster-conf", "gluster-format"),
     ("gluster-connections", "gluster-mount-options"),
     ("gluster-mount-options", "mount-options"),
+    ("gluster-repair", "gluster-client"),
+    ("gluster-repair", "gluster-sets"),
     ("gluster-rpc", "logging"),
     ("gluster-rpc", "observe"),
     ("gluster-rpc", "tls"),
@@ -184,12 +189,16 @@ const ENGINE_DRIVERS: &[(&str, &str)] = &[
     ("cluster-node", "cluster-engine"),
     ("cluster-tools", "cluster-scheduler"),
     ("drbd-node", "drbd-engine"),
+    ("gluster-client", "gluster-sets"),
     ("gluster-connections", "gluster-client"),
     ("gluster-daemons", "gluster-client"),
+    ("gluster-daemons", "gluster-repair"),
     ("gluster-geo", "gluster-client"),
     ("gluster-mount", "gluster-client"),
     ("gluster-node", "gluster-client"),
     ("gluster-node", "gluster-engine"),
+    ("gluster-repair", "gluster-client"),
+    ("gluster-repair", "gluster-sets"),
 ];
 
 const PRODUCTS: [&str; 4] = ["cluster", "drbd", "gfs2", "gluster"];

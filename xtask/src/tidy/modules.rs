@@ -6,22 +6,27 @@ use std::collections::BTreeMap;
 type Order<'a> = (&'a str, &'a [&'a str]);
 
 #[rustfmt::skip]
-const ORDERS: &[Order<'_>] = &[(
-    "crates/gluster/client/src/",
-    &[
+const ORDERS: &[Order<'_>] = &[
+    ("crates/gluster/sets/src/", &[
         // Values and formats.
         "errno", "keys", "shard_names", "brick_set", "quorum", "state", "hash", "layout", "lock_ranges",
-        "graph", "dht_options", "claims", "detach",
+        "graph", "claims", "detach",
         // Connections, and what the environment provides.
-        "reply", "payload", "session", "transport", "spawner", "buffer_store", "connection_snapshot",
+        "reply", "payload", "session", "transport", "buffer", "connection_snapshot",
         // What replication and dispersal share.
         "inode", "delegations", "lock", "per_copy", "operation", "locator", "healer_client", "heal_progress",
         "heal_queue", "name_decision",
         // The layers.
-        "replicate", "disperse", "subvolume", "volume", "shard", "quick_read", "holds",
-        "admission", "write_behind", "gate", "tree_removals", "file_system",
-    ],
-)];
+        "replicate", "disperse", "subvolume",
+    ]),
+    ("crates/gluster/client/src/", &[
+        // Options, and what the environment provides.
+        "dht_options", "spawner", "buffer_store",
+        // The layers.
+        "volume", "shard", "quick_read", "holds", "admission", "write_behind", "gate", "tree_removals",
+        "file_system",
+    ]),
+];
 
 /// Checks a Rust source file if its crate has an order. `read` returns the content of another file.
 pub fn check(path: &str, content: &str, read: impl Fn(&str) -> String, violations: &mut Vec<String>) {

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use gluster_sets::graph::{Graph, Subvolume, number_and_unit, parse_size};
+use gluster_sets::hash::NameHash;
+
 use crate::TranslatorState;
-use crate::graph::{Graph, Subvolume, number_and_unit, parse_size};
-use crate::hash::NameHash;
 
 /// The free space or inodes below which a subvolume gets no new files (`min-free-disk`, `min-free-inodes`).
 #[derive(Clone, Copy, Debug, PartialEq)]

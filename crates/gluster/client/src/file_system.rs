@@ -14,13 +14,13 @@ use gluster_format::lease::SHARD_XATTR_PREFIX;
 use gluster_format::open_flags::OpenFlags;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
+use gluster_sets::shard_names::SHARD_DIRECTORY;
 use parking_lot::Mutex;
 
 use crate::gate::Gate;
 use crate::holds::Holds;
 use crate::quick_read::QuickRead;
 use crate::shard::{Blocks, ShardedFile, Sharding};
-use crate::shard_names::SHARD_DIRECTORY;
 use crate::tree_removals::TreeRemovals;
 use crate::volume::DataTarget;
 use crate::write_behind::Layers;

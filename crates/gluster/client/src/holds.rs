@@ -12,9 +12,9 @@ use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::O_RDONLY;
 use gluster_format::rpc::Caller;
+use gluster_sets::inode::{FILE, SYMBOLIC_LINK};
 use parking_lot::Mutex;
 
-use crate::inode::{FILE, SYMBOLIC_LINK};
 use crate::{Handle, Inode, Result, Spawner, Volume};
 
 /// A hold lasts for one to two of these periods.

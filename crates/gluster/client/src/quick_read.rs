@@ -12,11 +12,11 @@ use futures_util::future::Shared;
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_sets::inode::{FILE, kind};
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
-use crate::inode::{FILE, kind};
 use crate::{Inode, LogicalTime, ReadBytes, Spawner, Volume};
 
 const FILE_BYTES_MAX: u32 = 64 << 10;

@@ -27,9 +27,9 @@ mod write;
 
 use std::sync::Arc;
 
+use gluster_sets::graph::ShardOptions;
 use parking_lot::Mutex;
 
-use crate::graph::ShardOptions;
 use crate::{Spawner, TranslatorState, Volume};
 
 pub(crate) use buffering::Blocks;

@@ -11,7 +11,6 @@ mod entry_ops;
 mod exclusion;
 mod file_handles;
 mod graph_switch;
-mod healing;
 mod health;
 mod layering;
 mod layouts;
@@ -27,9 +26,8 @@ mod open;
 mod orphans;
 mod posix_locks;
 mod quota;
-mod quota_crawl;
 mod read;
-pub(crate) mod rebalance;
+pub mod rebalance;
 mod remove_tree;
 mod rename;
 mod reopen;
@@ -48,40 +46,38 @@ mod xattrs;
 
 use std::sync::Arc;
 
+use disk_usage::Space;
 use futures_util::future::join_all;
 use gluster_format::fop::ANONYMOUS_FD;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::{CallTime, Caller};
 use gluster_format::{Gfid, ROOT};
-use uuid::Uuid;
-
-use crate::brick_set::BrickSet;
-use crate::dht_options::DhtOptions;
-use crate::errno::ensure;
-use crate::inode::{Fds, Inode, InodeTable};
-use crate::layout::Layout;
-use crate::operation::{Loc, LookupResult};
-use crate::replicate::Replicate;
-use crate::subvolume::Subvolume;
-use crate::{Errno, Graph, Result, TranslatorState, Transport};
-use disk_usage::Space;
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::errno::ensure;
+use gluster_sets::inode::{Fds, Inode, InodeTable};
+use gluster_sets::layout::Layout;
+use gluster_sets::operation::{Loc, LookupResult};
+use gluster_sets::replicate::Replicate;
+use gluster_sets::subvolume::Subvolume;
 use namespace_locks::NamespaceLocks;
 use rename::HashedEntry;
+use split_brain::SplitBrainXattrs;
+use uuid::Uuid;
+
+use crate::dht_options::DhtOptions;
+use crate::{Errno, Graph, Result, TranslatorState, Transport};
 
 pub use attributes::SetAttributes;
 pub(crate) use entry_ops::GFID_REQUEST_KEY;
 pub(crate) use entry_ops::create_or_open;
 pub use exclusion::{Exclusion, HolderRecord, Standing};
-pub use healing::BrickPosition;
 pub use health::Health;
 pub(crate) use layering::{Expected, FileLock, Inspection, Watch};
 pub use listing::{DirEntry, DirStream};
 pub(crate) use orphans::Presence;
 pub use quota::DirectoryQuota;
-pub use quota_crawl::QuotaCrawl;
 pub(crate) use read::DataTarget;
 pub(crate) use retries::Retries;
-pub use split_brain::{FileName, SplitBrainAdmin};
 pub(crate) use write::ChangeOptions;
 pub use write_delegations::WriteDelegations;
 
@@ -136,12 +132,12 @@ impl Volume {
         self.inodes.find(gfid)
     }
 
-    pub(crate) fn subvolumes(&self) -> &[Subvolume] {
+    pub fn subvolumes(&self) -> &[Subvolume] {
         &self.subvolumes
     }
 
     /// Empty if the volume is dispersed.
-    pub(crate) fn replica_sets(&self) -> impl Iterator<Item = &Arc<Replicate>> {
+    pub fn replica_sets(&self) -> impl Iterator<Item = &Arc<Replicate>> {
         self.subvolumes.iter().filter_map(Subvolume::replicas)
     }
 
@@ -221,7 +217,7 @@ impl Volume {
         self.subvolumes.iter().position(|subvolume| subvolume.is_named(name))
     }
 
-    pub(crate) const fn transport(&self) -> &Arc<dyn Transport> {
+    pub const fn transport(&self) -> &Arc<dyn Transport> {
         &self.transport
     }
 
@@ -232,7 +228,7 @@ impl Volume {
 
     /// A directory's path from the cached names, with `child` appended. An unknown ancestor is written as
     /// `<gfid:…>`, as upstream does.
-    pub(crate) fn path(&self, mut gfid: Gfid, child: Option<&[u8]>) -> Vec<u8> {
+    pub fn path(&self, mut gfid: Gfid, child: Option<&[u8]>) -> Vec<u8> {
         let mut names: Vec<Vec<u8>> = child.into_iter().map(<[u8]>::to_vec).collect();
         while gfid != ROOT && names.len() < DEPTH_MAX {
             let Some((parent, name)) = self.inodes.find(&gfid).and_then(|inode| inode.name()) else { break };
@@ -281,6 +277,19 @@ impl Volume {
         join_all(self.subvolumes.iter().map(|subvolume| subvolume.lookup(caller, place))).await
     }
 
+    pub(crate) fn enable_background_heals(&self) {
+        self.subvolumes.iter().for_each(|it| it.healer().enable_background_heals());
+    }
+
+    /// Heals a dispersed inode now, and says which bricks are good afterwards. A directory gets a line for each set.
+    pub(crate) async fn heal_fragments(&self, inode: &Inode) -> Result<String> {
+        let mut lines = Vec::new();
+        for subvolume in holders_of(&self.subvolumes, inode) {
+            lines.push(subvolume.healer().heal_fragments(inode.gfid).await?);
+        }
+        Ok(lines.join("\n"))
+    }
+
     /// The state of DHT and of each subvolume, for a statedump.
     pub fn translator_states(&self) -> Vec<TranslatorState> {
         self.subvolumes.iter().map(Subvolume::state).chain([self.options.state()]).collect()
@@ -309,8 +318,8 @@ impl Volume {
 
 // These parts borrow only what they use.
 impl Volume {
-    pub fn split_brain(&self) -> SplitBrainAdmin<'_> {
-        SplitBrainAdmin { subvolumes: &self.subvolumes }
+    fn split_brain(&self) -> SplitBrainXattrs<'_> {
+        SplitBrainXattrs { subvolumes: &self.subvolumes }
     }
 
     pub(crate) fn namespace(&self) -> NamespaceLocks<'_> {

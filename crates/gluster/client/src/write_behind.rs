@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use change::{Change, Origin, Write};
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesOrdered;
@@ -22,14 +23,13 @@ use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::{O_APPEND, O_DIRECT, O_DSYNC};
 use gluster_format::rpc::{CallTime, Caller};
+use gluster_sets::delegations::Delegations;
+use gluster_sets::inode::SPECIAL_MODE_BITS;
 use parking_lot::Mutex;
+use queue::Queue;
 
 use crate::admission::Admission;
-use crate::delegations::Delegations;
-use crate::inode::SPECIAL_MODE_BITS;
 use crate::{BufferStore, Errno, Handle, Inode, Resources, Result, Spawner};
-use change::{Change, Origin, Write};
-use queue::Queue;
 
 pub use change::file_to_reclaim;
 pub(crate) use layers::Layers;

@@ -14,12 +14,13 @@ use std::sync::Arc;
 use clap::{CommandFactory, Parser};
 use cli::{Keyword, Keywords};
 use futures_executor::block_on;
-use gluster_client::{BrickPosition, Errno, Resolution, Volume};
+use gluster_client::{Errno, Volume};
 use gluster_connections::connections::BrickConnections;
 use gluster_connections::management::fetch_volfile;
 use gluster_connections::tcp::IO_TIMEOUT;
 use gluster_connections::volfile::{Overrides, Volfile, load};
 use gluster_format::management::GLUSTERD_SOCKET;
+use gluster_repair::{BrickPosition, Resolution, SelfHeal};
 
 use info::Listing;
 
@@ -184,7 +185,7 @@ fn run(arguments: &Arguments<'_>, volume: &Volume, bricks: &[Brick]) -> Result<(
         Operation::SourceBrick(brick, None) => resolve::all(volume, find(brick)?)?,
         Operation::CheckHealed => info::check_healed(volume, bricks)?,
         Operation::MarkEmpty(brick) => {
-            block_on(volume.mark_brick_empty(find(brick)?.position))
+            block_on(SelfHeal::of(volume).mark_brick_empty(find(brick)?.position))
                 .map_err(|errno| Failure(errno, strerror(errno)))?;
         }
     }
@@ -224,7 +225,7 @@ fn connect(arguments: &Arguments<'_>) -> Result<(Arc<Volume>, Vec<Brick>), Failu
     let graph = volfile.graph();
     let connections = BrickConnections::new(name).map_err(|why| unusable(&why))?;
     let (volume, _) = volfile.build(&connections).map_err(|why| unusable(&why))?;
-    if block_on(volume.bricks_of(None)).is_empty() {
+    if block_on(SelfHeal::of(&volume).bricks_of(None)).is_empty() {
         let message = format!("Volume {name} is not started (Or) All the bricks are not running.");
         return Err(Failure(Errno::NOTCONN, message));
     }

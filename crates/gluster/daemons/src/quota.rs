@@ -10,11 +10,12 @@ use futures_executor::block_on;
 use futures_util::{StreamExt, stream};
 use gluster_api::path_text;
 use gluster_api::quota::{LimitKind, QuotaFigures, QuotaQuery, QuotaRow};
-use gluster_client::{DirectoryQuota, Errno, QuotaCrawl, Volume};
+use gluster_client::{DirectoryQuota, Errno, Volume};
 use gluster_connections::connections::BrickConnections;
 use gluster_connections::error::DaemonError;
 use gluster_connections::volfile::{self, Overrides, Volfile};
 use gluster_format::quota::Limit;
+use gluster_repair::QuotaCrawl;
 use uuid::Uuid;
 
 /// How long a query waits for bricks that are still loading a volfile with quota.
@@ -110,7 +111,7 @@ fn run(arguments: &Arguments) -> Result<(), DaemonError> {
 fn crawl(volume: &Volume, number: usize, brick: &str, purpose: QuotaCrawl) {
     let mut pause = RETRY_PAUSES.0;
     loop {
-        match block_on(volume.crawl_quota(number, purpose)) {
+        match block_on(purpose.run(volume, number)) {
             Ok(inodes) => return tracing::info!(brick, ?purpose, inodes, "quota crawl finished"),
             Err(errno) => tracing::warn!(brick, ?purpose, ?errno, "quota crawl failed, and is repeated"),
         }

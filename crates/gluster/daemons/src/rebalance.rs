@@ -13,10 +13,11 @@ use std::time::{Duration, Instant};
 use clap::{CommandFactory, Parser};
 use futures_executor::block_on;
 use gluster_api::rebalance::{NodeState, RebalanceMode, TaskStatus};
-use gluster_client::{Errno, RebalancePlan, RebalanceProgress, Volume};
+use gluster_client::{Errno, Volume};
 use gluster_connections::connections::BrickConnections;
 use gluster_connections::error::DaemonError;
 use gluster_connections::volfile::{self, Overrides, Volfile};
+use gluster_repair::{RebalancePlan, RebalanceProgress};
 use observe::{Kind, Program, Progress, Subject};
 use os::atomic_file::{AtomicFile, DEFAULT_MODE, Durability};
 use parking_lot::Mutex;
@@ -151,7 +152,7 @@ fn run_with_retries(
     let mut attempts = 0;
     let mut logged = None;
     loop {
-        let errno = match block_on(volume.rebalance(plan, progress)) {
+        let errno = match block_on(plan.run(volume, progress)) {
             Ok(()) => return Ok(TaskStatus::Completed),
             // Only `glusterd` knows whether the rebalance is stopped for good.
             Err(Errno::INTR) => return Ok(TaskStatus::InProgress),

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use gluster_client::BrickPosition;
+use gluster_repair::{BrickPosition, SelfHeal};
 use rustix::fs::XattrFlags;
 
 use super::MS;
@@ -64,7 +64,9 @@ impl Runner {
         self.load_volfile(Phase::During);
         self.run_beside(self.shape.healer(), "the graph switch", self.graph_switch(self.shape.healer()));
         for &(position, member) in joining {
-            let mark = async move |mount: &Mount| mount.distribution().mark_brick_empty(position).await;
+            let mark = async move |mount: &Mount| {
+                SelfHeal::of(&mount.distribution()).mark_brick_empty(position).await
+            };
             self.run_beside(self.shape.healer(), "marking", mark).expect("the other bricks run");
             let mut world = self.world.lock();
             world.servers[member.brick].disk = self.new_disk(member);
@@ -131,7 +133,9 @@ impl Runner {
         for round in 0.. {
             let mut is_clean = true;
             for &(position, _) in members {
-                let crawl = async move |mount: &Mount| mount.distribution().heal_brick(position, false).await;
+                let crawl = async move |mount: &Mount| {
+                    SelfHeal::of(&mount.distribution()).heal_brick(position, false).await
+                };
                 let stats = self.run_beside(self.shape.healer(), "healing", crawl).expect("all bricks run");
                 is_clean &= stats.healed + stats.failed == 0;
             }

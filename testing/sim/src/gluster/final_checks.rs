@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use gluster_client::{BrickPosition, Errno, HealEntry, HealStatus};
+use gluster_client::Errno;
+use gluster_repair::{BrickPosition, HealEntry, HealStatus, SelfHeal};
 
 use super::history::{Id, Key, NOTHING, View, id};
 use super::mount::{DIRECTORIES, FILES, Mount};
@@ -94,7 +95,10 @@ impl Runner {
                 let note = |entry: HealEntry| {
                     reported.extend((entry.status == HealStatus::Nameless).then(|| id(&entry.gfid)))
                 };
-                mount.distribution().heal_info(place, note).await.expect("all bricks are connected");
+                SelfHeal::of(&mount.distribution())
+                    .heal_info(place, note)
+                    .await
+                    .expect("all bricks are connected");
             }
             reported
         })
@@ -133,7 +137,7 @@ impl Runner {
             replica: brick % self.shape.replicas(),
         };
         let sweep = self.run_job(self.shape.healer(), "healing", async move |mount| {
-            mount.distribution().heal_brick(place, is_full).await
+            SelfHeal::of(&mount.distribution()).heal_brick(place, is_full).await
         });
         self.world.lock().note(|| format!("== sweep of b{brick}, full {is_full}: {sweep:?}"));
         self.wait(20 * MS);

@@ -7,9 +7,10 @@ use futures_executor::LocalPool;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, Shared};
 use futures_util::task::LocalSpawnExt;
-use gluster_client::{BrickPosition, Errno, Graph, HOLD_PERIOD, RebalancePlan, RebalanceProgress, Spawner};
+use gluster_client::{Errno, Graph, HOLD_PERIOD, Spawner};
 use gluster_format::ping_timeout::{self, RESUME_MARGIN};
 use gluster_format::write_delegation::GRACE_MIN;
+use gluster_repair::{BrickPosition, RebalancePlan, RebalanceProgress, SelfHeal};
 
 use super::mount::Mount;
 use super::shape::{Phase, Shape};
@@ -362,8 +363,7 @@ async fn heal_periodically(mount: &Mount) {
             continue;
         }
         // Failures are found again by the final checks.
-        let _ = mount
-            .distribution()
+        let _ = SelfHeal::of(&mount.distribution())
             .heal_brick(BrickPosition { subvolume, replica }, mount.random(10) == 0)
             .await;
     }
@@ -382,8 +382,7 @@ pub async fn rebalance(mount: &Mount) -> Result<u64, Errno> {
     };
     let progress = RebalanceProgress::default();
     mount.world().is_rebalanced = false;
-    let failures =
-        mount.distribution().rebalance(&plan, &progress).await.map(|()| progress.failures.into_inner());
+    let failures = plan.run(&mount.distribution(), &progress).await.map(|()| progress.failures.into_inner());
     mount.world().is_rebalanced = failures == Ok(0);
     failures
 }

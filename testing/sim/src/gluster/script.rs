@@ -32,9 +32,10 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use gluster_client::{BrickPosition, Errno};
+use gluster_client::Errno;
 use gluster_format::ROOT;
 use gluster_format::open_flags::O_RDONLY;
+use gluster_repair::{BrickPosition, SelfHeal};
 use rustix::fs::AtFlags;
 use uuid::Uuid;
 
@@ -281,7 +282,8 @@ impl Mount {
                 let brick = number(brick);
                 let replicas = self.world().shape.replicas();
                 let place = BrickPosition { subvolume: brick / replicas, replica: brick % replicas };
-                let failures = self.distribution().heal_brick(place, !full.is_empty()).await?.failed;
+                let failures =
+                    SelfHeal::of(&self.distribution()).heal_brick(place, !full.is_empty()).await?.failed;
                 if failures == 0 { Ok(()) } else { Err(Errno::AGAIN) }
             }
             ["List"] => self.list(&self.look_up_root().await?).await.map(drop),

@@ -7,10 +7,10 @@ use gluster_format::brick::HAS_OVERWRITER;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_sets::operation::Loc;
+use gluster_sets::shard_names::XATTRS;
 
 use super::FileSystem;
-use crate::operation::Loc;
-use crate::shard_names::XATTRS;
 use crate::volume::GFID_REQUEST_KEY;
 use crate::{Errno, Inode, Result};
 
@@ -76,7 +76,7 @@ impl FileSystem {
         let subvolume = &self.volume.subvolumes()[file.subvolume()];
         let xdata = Dict::from_iter([(HAS_OVERWRITER.as_bytes(), Value::Uint(1))]);
         let place = Loc::Inode(file.gfid);
-        let copies = subvolume.describe_copies(subvolume.copies(), &Caller::default(), place, &xdata).await;
+        let copies = subvolume.describe_copies(subvolume.members(), &Caller::default(), place, &xdata).await;
         copies.successes().any(|(_, copy)| copy.xattrs.number(HAS_OVERWRITER) == Some(1))
     }
 

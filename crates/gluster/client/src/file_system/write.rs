@@ -6,9 +6,9 @@ use std::sync::Arc;
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::O_WRONLY;
 use gluster_format::rpc::Caller;
+use gluster_sets::operation::DataChange;
 
 use super::FileSystem;
-use crate::operation::DataChange;
 use crate::volume::DataTarget;
 use crate::{Allocation, Handle, Inode, Payload, Result};
 

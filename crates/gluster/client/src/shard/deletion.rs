@@ -12,16 +12,16 @@ use futures_util::future::{Either, select};
 use gluster_format::rpc::Caller;
 use gluster_format::shard::FILE_SIZE;
 use gluster_format::{Gfid, ROOT};
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::inode::{FILE, Inode, RequestedXattrs};
+use gluster_sets::keys::internal_xdata;
+use gluster_sets::shard_names::{BLOCK_SIZE_MIN, MARKER_DIRECTORY, SHARD_DIRECTORY};
 use uuid::Uuid;
 
 use super::Sharding;
 use super::file::SizeLock;
 use super::format::{Damage, FILE_SIZE_MAX, Geometry, marker_name, shard_name};
 use super::state::FileState;
-use crate::errno::{ensure, optional};
-use crate::inode::{FILE, Inode, RequestedXattrs};
-use crate::keys::internal_xdata;
-use crate::shard_names::{BLOCK_SIZE_MIN, MARKER_DIRECTORY, SHARD_DIRECTORY};
 use crate::volume::{Expected, Presence};
 use crate::{Errno, Result};
 

@@ -7,13 +7,13 @@ use futures_util::lock::MutexGuard;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::shard::FILE_SIZE;
+use gluster_sets::inode::{FILE, Handle, Inode, RequestedXattrs};
+use gluster_sets::shard_names::BLOCK_SIZE_MIN;
 use uuid::Uuid;
 
 use super::Sharding;
 use super::format::{Damage, Geometry};
 use super::state::{Delayed, FileState, Storage};
-use crate::inode::{FILE, Handle, Inode, RequestedXattrs};
-use crate::shard_names::BLOCK_SIZE_MIN;
 use crate::volume::{DataTarget, FileLock, Inspection};
 use crate::{Errno, Result, SetAttributes, Volume};
 

@@ -5,10 +5,9 @@ use std::ops::Range;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::shard::FILE_SIZE;
+use gluster_sets::inode::RequestedXattrs;
+use gluster_sets::shard_names::{BLOCK_SIZE, BLOCK_SIZE_MAX};
 use uuid::Uuid;
-
-use crate::inode::RequestedXattrs;
-use crate::shard_names::{BLOCK_SIZE, BLOCK_SIZE_MAX};
 
 pub(super) const FILE_SIZE_MAX: u64 = i64::MAX as u64;
 
@@ -136,8 +135,9 @@ pub(super) fn pieces(range: Range<u64>, block_size: u64) -> impl Iterator<Item =
 
 #[cfg(test)]
 mod tests {
+    use gluster_sets::shard_names::{BLOCK_SIZE_MIN, XATTRS};
+
     use super::*;
-    use crate::shard_names::{BLOCK_SIZE_MIN, XATTRS};
 
     const MIB: u64 = 1 << 20;
 

@@ -7,14 +7,14 @@ use gluster_format::fop::LockRange;
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::{CREATION_FLAGS, O_APPEND, O_TRUNC, OpenFlags};
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::optional;
+use gluster_sets::inode::{FILE, Handle, Inode};
+use gluster_sets::operation::DataChange;
+use gluster_sets::shard_names::{MARKER_DIRECTORY, SHARD_DIRECTORY};
 
 use super::Sharding;
 use super::format::{FILE_SIZE_MAX, Geometry};
 use super::state::{FileState, Storage};
-use crate::errno::optional;
-use crate::inode::{FILE, Handle, Inode};
-use crate::operation::DataChange;
-use crate::shard_names::{MARKER_DIRECTORY, SHARD_DIRECTORY};
 use crate::volume::{Expected, Retries, create_or_open};
 use crate::{DirEntry, Errno, Result};
 

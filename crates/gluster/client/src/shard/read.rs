@@ -3,12 +3,12 @@
 use futures_util::future::{join, join_all};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
+use gluster_sets::errno::ensure;
+use gluster_sets::shard_names::SHARD_DIRECTORY;
 
 use super::ShardedFile;
 use super::format::{Piece, pieces};
 use super::shards::{BlockOperation, all};
-use crate::errno::ensure;
-use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::DataTarget;
 use crate::{Errno, ReadBytes, Result, Volume};
 

@@ -10,15 +10,15 @@ use gluster_format::dict::Dict;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
+use gluster_sets::errno::optional;
+use gluster_sets::inode::{FILE, Inode};
+use gluster_sets::operation::DataChange;
+use gluster_sets::shard_names::{InternalDirectory, SHARD_DIRECTORY};
 use lru::LruCache;
 use rustc_hash::FxBuildHasher;
 
 use super::format::{marker_name, shard_name};
 use super::{ShardedFile, Sharding};
-use crate::errno::optional;
-use crate::inode::{FILE, Inode};
-use crate::operation::DataChange;
-use crate::shard_names::{InternalDirectory, SHARD_DIRECTORY};
 use crate::volume::{ChangeOptions, Expected, FileLock};
 use crate::{Errno, LogicalTime, Result, Volume};
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use gluster_format::iatt::replaces_mtime;
 use gluster_format::rpc::Caller;
+use gluster_sets::operation::DataChange;
+use gluster_sets::shard_names::SHARD_DIRECTORY;
 
 use super::format::Geometry;
 use super::shards::{PARALLEL_MAX, all};
 use super::state::{Delayed, FileState, Storage, Unsynced};
 use super::write::BlockChange;
 use super::{ShardedFile, Sharding};
-use crate::operation::DataChange;
-use crate::shard_names::SHARD_DIRECTORY;
 use crate::{Errno, Inode, Result, SetAttributes};
 
 /// How long the base file's block count and mtime may lag behind writes to shards.

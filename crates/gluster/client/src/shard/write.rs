@@ -7,13 +7,13 @@ use gluster_format::fop::PrePost;
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::{O_APPEND, O_DSYNC, OpenFlags};
 use gluster_format::rpc::Caller;
+use gluster_sets::operation::DataChange;
+use gluster_sets::shard_names::SHARD_DIRECTORY;
 
 use super::ShardedFile;
 use super::file::SizeLock;
 use super::format::{FILE_SIZE_MAX, Geometry, Piece, indices, pieces};
 use super::shards::{BlockOperation, PARALLEL_MAX, all};
-use crate::operation::DataChange;
-use crate::shard_names::SHARD_DIRECTORY;
 use crate::volume::{ChangeOptions, DataTarget, FileLock};
 use crate::{Allocation, Errno, Payload, Result, Volume};
 

@@ -4,15 +4,15 @@ use futures_util::future::join_all;
 use gluster_format::ROOT;
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::rpc::Caller;
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::errno::optional;
+use gluster_sets::inode::{Inode, is_link};
+use gluster_sets::operation::{Aspect, MetadataLock, MetadataTarget};
 
 use super::Volume;
 use super::layouts::ownership;
 use super::migration::PHASE_ONE_BITS;
 use super::{CTIME, as_directory, merge};
-use crate::brick_set::BrickSet;
-use crate::errno::optional;
-use crate::inode::{Inode, is_link};
-use crate::operation::{Aspect, MetadataLock, MetadataTarget};
 use crate::{Errno, Result};
 
 /// The bits of SETATTR's `valid` mask (`GF_SET_ATTR_*`).
@@ -38,7 +38,7 @@ pub struct SetAttributes {
 impl SetAttributes {
     /// Makes the changes in a copy of an inode's attributes.
     pub fn apply_to(&self, it: &mut Iatt) {
-        it.mode = self.mode.map_or(it.mode, |mode| crate::inode::kind(it.mode) | mode);
+        it.mode = self.mode.map_or(it.mode, |mode| gluster_sets::inode::kind(it.mode) | mode);
         it.uid = self.uid.unwrap_or(it.uid);
         it.gid = self.gid.unwrap_or(it.gid);
         (it.atime, it.atime_nsec) = self.atime.unwrap_or((it.atime, it.atime_nsec));

@@ -3,8 +3,9 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
+use gluster_sets::operation::LookupResult;
+
 use crate::Result;
-use crate::operation::LookupResult;
 
 /// The volume's DHT commit hash as last read from the root directory. New directory layouts carry it. Every
 /// rebalance replaces it before changing a layout; before the first rebalance it is 0.

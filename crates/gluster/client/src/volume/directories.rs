@@ -8,16 +8,16 @@ use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_sets::disperse::LOST_AND_FOUND;
+use gluster_sets::keys::internal_xdata;
+use gluster_sets::layout::{LAYOUT, Layout, UNCOMMITTED};
+use gluster_sets::operation::{Loc, LookupResult, MetadataLock, MetadataTarget, XattrChange};
 
 use super::Volume;
 use super::entry_ops::is_directory;
 use super::lookup::is_complete;
 use super::subvolume_inode::dht_caller;
 use super::{DEPTH_MAX, as_directory, merge};
-use crate::disperse::LOST_AND_FOUND;
-use crate::keys::internal_xdata;
-use crate::layout::{LAYOUT, Layout, UNCOMMITTED};
-use crate::operation::{Loc, LookupResult, MetadataLock, MetadataTarget, XattrChange};
 use crate::{Errno, Inode, Result};
 
 impl Volume {

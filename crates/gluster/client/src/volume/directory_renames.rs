@@ -6,6 +6,10 @@
 use futures_util::future::{join, join_all};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::layout::RENAME;
+use gluster_sets::lock::Lock;
+use gluster_sets::operation::{Loc, LookupResult};
 use uuid::Uuid;
 
 use super::Volume;
@@ -13,10 +17,6 @@ use super::lookup::is_complete;
 use super::namespace_locks::HeldNames;
 use super::rename::HashedEntry;
 use super::subvolume_inode::{SubvolumeInode, dht_caller};
-use crate::errno::{ensure, optional};
-use crate::layout::RENAME;
-use crate::lock::Lock;
-use crate::operation::{Loc, LookupResult};
 use crate::{Errno, Inode, Result};
 
 /// The lock domain that serializes directory renames between different parents, like Linux's

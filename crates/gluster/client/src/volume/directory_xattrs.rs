@@ -4,14 +4,14 @@
 
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
+use gluster_sets::errno::optional;
+use gluster_sets::layout::{Layout, MDS};
+use gluster_sets::operation::LookupResult;
 
 use super::Volume;
 use super::layouts::replicate_from_mds;
 use super::subvolume_inode::Xattrs;
 use crate::Result;
-use crate::errno::optional;
-use crate::layout::{Layout, MDS};
-use crate::operation::LookupResult;
 
 impl Volume {
     /// Records on the MDS, subvolume `mds`, that another subvolume has missed a change of the xattrs.

@@ -7,12 +7,12 @@ use futures_util::future::join_all;
 use gluster_format::ROOT;
 use gluster_format::fop::StatFs;
 use gluster_format::rpc::Caller;
+use gluster_sets::layout::Layout;
+use gluster_sets::subvolume::Subvolume;
 use parking_lot::Mutex;
 
 use crate::Transport;
 use crate::dht_options::{DhtOptions, Preference};
-use crate::layout::Layout;
-use crate::subvolume::Subvolume;
 
 /// The fastest rate at which a subvolume is assumed to fill up. A free-space measurement is cached until a
 /// subvolume that fills this fast would reach its `min-free-disk` limit.

@@ -7,15 +7,15 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::{CREATION_FLAGS, O_EXCL, O_TRUNC, OpenFlags};
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::optional;
+use gluster_sets::inode::{DIRECTORY, FILE, Fds, Handle, Inode, kind};
+use gluster_sets::layout::{LAYOUT, Layout};
+use gluster_sets::operation::{CreatedFile, DataChange, Loc, MadeInode, NewEntry, NewFile, NewInode};
 
 use super::Volume;
 use super::lookup::ATTEMPTS_MAX;
 use super::rename::HashedEntry;
 use super::{ATIME, CTIME, MTIME, PARENT_TIMES};
-use crate::errno::optional;
-use crate::inode::{DIRECTORY, FILE, Fds, Handle, Inode, kind};
-use crate::layout::{LAYOUT, Layout};
-use crate::operation::{CreatedFile, DataChange, Loc, MadeInode, NewEntry, NewFile, NewInode};
 use crate::{Errno, Result};
 
 pub const GFID_REQUEST_KEY: &str = "gfid-req";

@@ -12,12 +12,12 @@ use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::{LockKind, PrePost, Reply, Request};
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::optional;
+use gluster_sets::lock::LockStep;
+use gluster_sets::operation::Loc;
 
 use super::Volume;
 use super::subvolume_inode::dht_caller;
-use crate::errno::optional;
-use crate::lock::LockStep;
-use crate::operation::Loc;
 use crate::{Errno, Payload, RawReply, Result};
 
 const DOMAIN: &[u8] = b"lockstep.exclusive";

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT, brick};
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::healer_client::HealerClient;
 
 use super::DEPTH_MAX;
 use super::Volume;
-use crate::errno::{ensure, optional};
-use crate::healer_client::HealerClient;
 use crate::{Errno, Inode, Result};
 
 impl Volume {

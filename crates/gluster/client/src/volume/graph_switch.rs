@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use gluster_format::fop::ANONYMOUS_FD;
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::inode::{Fds, Handle, Inode};
 
 use super::Volume;
 use super::reopen::Occasion;
 use crate::Result;
-use crate::brick_set::BrickSet;
-use crate::inode::{Fds, Handle, Inode};
 
 impl Volume {
     /// The subvolume that shares a brick with subvolume `at` of the previous graph.

@@ -1,7 +1,8 @@
 //! The volume's availability, judged from connection state without calling a brick.
 
+use gluster_sets::subvolume::Subvolume;
+
 use crate::Transport;
-use crate::subvolume::Subvolume;
 
 #[derive(Clone, Copy)]
 pub struct Health<'a> {

@@ -5,13 +5,13 @@
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::inode::{Fds, Inode, RequestedXattrs};
+use gluster_sets::lock::{HeldLocks, Lock};
+use gluster_sets::operation::{CounterUpdate, Loc, LookupResult, MetadataLock, MetadataTarget};
 
 use super::Volume;
 use super::lookup::ATTEMPTS_MAX;
-use crate::errno::{ensure, optional};
-use crate::inode::{Fds, Inode, RequestedXattrs};
-use crate::lock::{HeldLocks, Lock};
-use crate::operation::{CounterUpdate, Loc, LookupResult, MetadataLock, MetadataTarget};
 use crate::{Errno, LogicalTime, Result};
 
 /// What a name must refer to for an unlink or rename to proceed.

@@ -4,6 +4,9 @@ use gluster_format::brick::MDATA;
 use gluster_format::dict::Value;
 use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, ROOT};
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::layout::{HashRange, LAYOUT, Layout, UNCOMMITTED};
+use gluster_sets::operation::{LookupResult, NewInode};
 use uuid::Uuid;
 
 use super::directory_renames::RenameIntent;
@@ -11,9 +14,6 @@ use super::entry_ops::gfid_xdata;
 use super::lookup::ATTEMPTS_MAX;
 use super::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller};
 use super::{SetAttributes, Volume};
-use crate::errno::{ensure, optional};
-use crate::layout::{HashRange, LAYOUT, Layout, UNCOMMITTED};
-use crate::operation::{LookupResult, NewInode};
 use crate::{Errno, Result};
 
 impl Volume {

@@ -7,6 +7,11 @@ use gluster_format::Gfid;
 use gluster_format::dict::Value;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::optional;
+use gluster_sets::inode::Inode;
+use gluster_sets::keys::{INTERNAL_FOP_KEY, ONLY_CLOSED, ONLY_LINK_FILE, internal_xdata};
+use gluster_sets::layout::{LINK, Layout};
+use gluster_sets::operation::{Loc, NewEntry};
 
 use super::Volume;
 use super::entry_ops::{FORCE_REPLACE_KEY, LINK_FILE, gfid_xdata};
@@ -14,11 +19,6 @@ use super::lookup::{ATTEMPTS_MAX, data_file_among};
 use super::rename::HashedEntry;
 use super::subvolume_inode::dht_caller;
 use super::{ATIME, CTIME, MTIME, PARENT_TIMES};
-use crate::errno::optional;
-use crate::inode::Inode;
-use crate::keys::{INTERNAL_FOP_KEY, ONLY_CLOSED, ONLY_LINK_FILE, internal_xdata};
-use crate::layout::{LINK, Layout};
-use crate::operation::{Loc, NewEntry};
 use crate::{Errno, Result};
 
 impl Volume {

@@ -7,21 +7,18 @@ use futures_util::lock::Mutex;
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::ensure;
+use gluster_sets::inode::{Inode, RequestedXattrs, is_link};
+use gluster_sets::layout::Layout;
+use gluster_sets::operation::{DT_DIR, ListedEntry, Loc, is_private_name};
+use gluster_sets::subvolume::OpenDirectory;
 
 use super::Volume;
 use super::entry_ops::is_directory;
 use super::listing_dedup::ListingDedup;
 use super::lookup::data_file_among;
 use super::subvolume_inode::dht_caller;
-use crate::errno::ensure;
-use crate::inode::{Inode, RequestedXattrs, is_link};
-use crate::layout::Layout;
-use crate::operation::{ListedEntry, Loc};
-use crate::replicate::ANONYMOUS_INODE_DIR_PREFIX;
-use crate::subvolume::OpenDirectory;
 use crate::{CachedDirEntry, Errno, Result};
-
-pub(super) const DT_DIR: u32 = 4;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DirEntry {
@@ -37,9 +34,7 @@ pub struct DirEntry {
     /// The entry is on its hashed subvolume. Otherwise it may be a stale copy, which only a lookup can tell.
     is_hashed: bool,
     at: usize,
-    pub(super) is_link: bool,
-    /// The entry is the source or destination of a migration, which may be abandoned.
-    pub(super) is_in_migration: bool,
+    is_link: bool,
     /// Empty if the entry `is_leased`.
     pub(crate) requested: RequestedXattrs,
 }
@@ -75,7 +70,7 @@ impl DirStream {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Cursor {
+struct Cursor {
     subvolume: usize,
     open: Option<OpenDirectory>,
     /// The number of the first entry of `batch`.
@@ -87,19 +82,13 @@ pub(super) struct Cursor {
     /// The last batch came from a lease cache, and ended its subvolume.
     was_last: bool,
     wants_only_names: bool,
-    /// Ignores `use-readdirp`, because stale link files do not matter to the reader.
-    insists_on_names: bool,
     /// Why entries are missing. It is reported in place of the end of the directory.
     failure: Option<Errno>,
 }
 
 impl Cursor {
-    pub fn on(subvolume: usize) -> Self {
+    fn on(subvolume: usize) -> Self {
         Self { subvolume, ..Self::default() }
-    }
-
-    pub fn names_on(subvolume: usize) -> Self {
-        Self { wants_only_names: true, insists_on_names: true, ..Self::on(subvolume) }
     }
 }
 
@@ -149,7 +138,7 @@ impl Volume {
         self.close_cursor(&mut cursor);
     }
 
-    pub(super) fn close_cursor(&self, cursor: &mut Cursor) {
+    fn close_cursor(&self, cursor: &mut Cursor) {
         if let Some(open) = cursor.open.take() {
             self.subvolumes[cursor.subvolume].close_directory(open);
         }
@@ -218,7 +207,6 @@ impl Volume {
                 kind: file.attributes.mode >> 12,
                 attributes: file.attributes.clone(),
                 at,
-                is_in_migration: file.link_to.is_some(),
                 requested: file.requested.clone(),
                 ..DirEntry::default()
             }));
@@ -254,7 +242,6 @@ impl Volume {
             name,
             kind: attributes.mode >> 12,
             is_link: has_link && is_link(&attributes),
-            is_in_migration: has_link && !is_link(&attributes),
             attributes,
             is_leased: true,
             at,
@@ -267,12 +254,12 @@ impl Volume {
     /// relies on the record of listed names.
     fn lists_bare(&self, cursor: &Cursor) -> bool {
         cursor.wants_only_names
-            && (cursor.insists_on_names || !self.options.forces_readdirp)
+            && !self.options.forces_readdirp
             && self.subvolumes[cursor.subvolume].can_list_bare()
     }
 
     /// Reads the next batch from the cursor's subvolume. Returns `None` at the subvolume's end.
-    pub(super) async fn fetch_batch(
+    async fn fetch_batch(
         &self,
         caller: &Caller<'_>,
         directory: &Inode,
@@ -291,11 +278,10 @@ impl Volume {
             return Ok(None);
         }
         let named = |entry: ListedEntry| DirEntry {
+            is_link: entry.is_link_file(),
             name: entry.name,
             kind: entry.kind,
             is_bare,
-            is_link: is_link(&entry.attributes) && entry.has_link_to,
-            is_in_migration: entry.has_migration_record || entry.has_link_to && !is_link(&entry.attributes),
             requested: entry.requested,
             attributes: entry.attributes,
             at,
@@ -310,7 +296,7 @@ impl Volume {
     /// first subvolume on which it is seen, since a new subvolume may lack it. Once the listing has too many
     /// names to remember, a subdirectory is listed only from its hashed subvolume.
     fn is_shown(&self, layout: &Layout, named: &DirEntry, once: &ListingDedup) -> bool {
-        if named.is_private() {
+        if is_private_name(&named.name) {
             return false;
         }
         if (named.is_directory() || named.is_bare) && !once.has_room() {
@@ -376,13 +362,8 @@ impl DirEntry {
         (self.is_hashed && is_valid && !is_directory(&self.attributes)).then_some(self.at)
     }
 
-    pub(super) fn is_directory(&self) -> bool {
+    fn is_directory(&self) -> bool {
         self.kind == DT_DIR || is_directory(&self.attributes)
-    }
-
-    /// Whether the entry is `.`, `..` or the anonymous inode directory, which listings hide.
-    pub(super) fn is_private(&self) -> bool {
-        self.is_dot() || self.name.starts_with(ANONYMOUS_INODE_DIR_PREFIX.as_bytes())
     }
 
     fn is_dot(&self) -> bool {

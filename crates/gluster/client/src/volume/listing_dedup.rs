@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::layout::Layout;
+use gluster_sets::layout::Layout;
 
 /// How many names are remembered while no rebalance is known to run, in case one starts.
 const IDLE_NAMES_MAX: usize = 16 << 10;

@@ -2,10 +2,10 @@
 
 use futures_util::future::join_all;
 use gluster_format::rpc::Caller;
+use gluster_sets::healer_client::HealerClient;
 use uuid::Uuid;
 
 use super::Volume;
-use crate::healer_client::HealerClient;
 use crate::{Errno, Inode, Result};
 
 /// The bricks' paths of an inode. The second name works for unprivileged users.

@@ -6,6 +6,9 @@ use futures_util::future::join_all;
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::operation::{Loc, LookupResult};
+use gluster_sets::shard_names::reserved_gfid;
 
 use super::Volume;
 use super::entry_ops::{gfid_xdata, is_directory};
@@ -13,9 +16,6 @@ use super::layering::Expected;
 use super::migration::is_phase_one;
 use super::rename::HashedEntry;
 use super::subvolume_inode::dht_caller;
-use crate::errno::{ensure, optional};
-use crate::operation::{Loc, LookupResult};
-use crate::shard_names::reserved_gfid;
 use crate::{Errno, Inode, Result};
 
 /// How often an operation restarts because another client changed its names concurrently, before it fails

@@ -6,15 +6,15 @@
 use gluster_format::dict::{Dict, Value};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::inode::{FILE, Inode, is_link, kind};
+use gluster_sets::keys::WITH_ATTRIBUTES;
+use gluster_sets::layout::MIGRATION_RECORD;
+use gluster_sets::lock::{HeldLocks, Lock};
+use gluster_sets::operation::Loc;
 
 use super::Volume;
 use super::rename::FILE_MIGRATE_DOMAIN;
-use crate::errno::{ensure, optional};
-use crate::inode::{FILE, Inode, is_link, kind};
-use crate::keys::WITH_ATTRIBUTES;
-use crate::layout::MIGRATION_RECORD;
-use crate::lock::{HeldLocks, Lock};
-use crate::operation::Loc;
 use crate::{Errno, Result};
 
 /// The set-group-ID and sticky bits, which together mark a file in phase 1 of a migration

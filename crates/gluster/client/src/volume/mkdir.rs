@@ -7,16 +7,16 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::errno::optional;
+use gluster_sets::inode::Inode;
+use gluster_sets::keys::internal_xdata;
+use gluster_sets::layout::{Layout, MDS};
+use gluster_sets::operation::{Loc, NewEntry, NewInode};
 
 use super::Volume;
 use super::entry_ops::gfid_xdata;
 use super::{ATIME, CTIME, MTIME, PARENT_TIMES, as_directory};
-use crate::brick_set::BrickSet;
-use crate::errno::optional;
-use crate::inode::Inode;
-use crate::keys::internal_xdata;
-use crate::layout::{Layout, MDS};
-use crate::operation::{Loc, NewEntry, NewInode};
 use crate::{Errno, Result};
 
 impl Volume {

@@ -2,10 +2,10 @@
 
 use gluster_format::Gfid;
 use gluster_format::fop::LockKind;
+use gluster_sets::lock::{HeldLocks, Lock};
+use gluster_sets::subvolume::Subvolume;
 
 use super::rename::HashedEntry;
-use crate::lock::{HeldLocks, Lock};
-use crate::subvolume::Subvolume;
 use crate::{Errno, Result};
 
 /// The lock domain for a directory's layout (`DHT_LAYOUT_HEAL_DOMAIN`). Layout changes lock it exclusively;

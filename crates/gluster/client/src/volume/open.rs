@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use gluster_format::open_flags::{O_ACCMODE, O_TRUNC, OpenFlags};
 use gluster_format::rpc::Caller;
+use gluster_sets::inode::{Fds, Handle, Inode};
 
 use super::Volume;
-use crate::inode::{Fds, Handle, Inode};
 use crate::{Errno, Result};
 
 impl Volume {

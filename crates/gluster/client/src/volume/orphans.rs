@@ -5,15 +5,15 @@ use gluster_format::Gfid;
 use gluster_format::brick::{ASKS_PRESENCE, UNLINKED_LOOKUP};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::rpc::Caller;
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::healer_client::HealerClient;
+use gluster_sets::inode::is_link;
+use gluster_sets::layout::LINK;
+use gluster_sets::operation::Loc;
+use gluster_sets::subvolume::Subvolume;
 
 use super::Volume;
-use crate::brick_set::BrickSet;
-use crate::errno::{ensure, optional};
-use crate::healer_client::HealerClient;
-use crate::inode::is_link;
-use crate::layout::LINK;
-use crate::operation::Loc;
-use crate::subvolume::Subvolume;
 use crate::{Errno, Result};
 
 impl Volume {
@@ -84,7 +84,7 @@ pub(crate) enum Presence {
 async fn presence_on(subvolume: &Subvolume, gfid: Gfid) -> Result<Presence> {
     let xdata =
         Dict::from_iter([UNLINKED_LOOKUP, LINK, ASKS_PRESENCE].map(|key| (key.as_bytes(), Value::Uint(1))));
-    let all = subvolume.copies();
+    let all = subvolume.members();
     let replies = subvolume.describe_copies(all, &Caller::default(), Loc::Inode(gfid), &xdata).await;
     let replied = replies.succeeded().union(replies.absent());
     let mut present = BrickSet::NONE;

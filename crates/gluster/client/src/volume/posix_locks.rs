@@ -9,12 +9,12 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{LockCommand, LockKind, LockRange};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::errno::ensure;
+use gluster_sets::inode::{Fds, Handle};
+use gluster_sets::lock_ranges::{rollback, subtract};
 
 use super::Volume;
-use crate::brick_set::BrickSet;
-use crate::errno::ensure;
-use crate::inode::{Fds, Handle};
-use crate::lock_ranges::{rollback, subtract};
 use crate::{Errno, Result};
 
 /// A cancellation may overtake the lock request, so it is repeated at this interval.

@@ -7,13 +7,13 @@ use gluster_format::fop::{Lookup, PrePost, Reply, Request};
 use gluster_format::iatt::Iatt;
 use gluster_format::quota::{Limit, Usage};
 use gluster_format::{Gfid, ROOT, quota};
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::healer_client::HealerClient;
 
 use super::Volume;
 use super::entry_ops::is_directory;
 use super::subvolume_inode::dht_caller;
-use crate::brick_set::BrickSet;
-use crate::errno::{ensure, optional};
-use crate::healer_client::HealerClient;
 use crate::{Errno, Result};
 
 /// The xattrs with a directory's limits.
@@ -117,7 +117,8 @@ impl Volume {
         merge_set(bricks)
     }
 
-    pub(super) async fn brick_quota(&self, brick: usize, gfid: Gfid) -> Result<DirectoryQuota> {
+    /// A directory's limits and usage on the brick with this transport number.
+    pub async fn brick_quota(&self, brick: usize, gfid: Gfid) -> Result<DirectoryQuota> {
         let names = quota::PUBLIC.iter().chain(&[quota::PARENTS]);
         let xdata = names.map(|name| (name.as_bytes(), Value::Uint(1))).collect();
         let request = Request::Lookup(Lookup { gfid, xdata, ..Lookup::default() });
@@ -187,7 +188,7 @@ impl Volume {
     }
 
     /// Copies the root's limits to a new subvolume. Other directories get theirs when they are created there.
-    pub(super) async fn heal_root_limits(&self) -> Result<()> {
+    pub async fn heal_root_limits(&self) -> Result<()> {
         let whole = self.directory_quota(ROOT).await?;
         for (name, limit) in LIMITS.into_iter().filter_map(|name| Some((name, whole.limit(name)?))) {
             for at in 0..self.subvolumes.len() {

@@ -1,13 +1,13 @@
-//! Rebalance and `remove-brick`: fixes the layouts of all directories, then migrates each file to its hashed
-//! subvolume. docs/dev/gluster-rebalance.md describes the protocol.
+//! The steps of a rebalance or `remove-brick` on one directory or file: a new layout, a migration, and the recovery of an
+//! abandoned one. `gluster-repair` walks the volume. docs/dev/gluster-rebalance.md describes the protocol.
 //!
 //! *Invariant:* a source loses its data only after every brick of the destination has an identical copy,
 //! which is durable unless `ensure-durability` is off.
 //!
-//! *Invariant:* all state is on the bricks, so running the same plan again resumes an interrupted rebalance.
+//! *Invariant:* all state is on the bricks, so repeating the steps resumes an interrupted rebalance.
 
 mod copy;
-mod crawl;
+mod directories;
 mod file;
 mod fix_layout;
 mod migrate;
@@ -16,46 +16,29 @@ mod record;
 mod recover;
 mod single;
 mod special;
-mod subdirectories;
 mod switch;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
 
-#[derive(Clone, Debug)]
-pub struct RebalancePlan {
-    /// The volume's new commit hash: the same for all processes of a rebalance, different from earlier ones, and at least 8.
-    pub commit_hash: u32,
-    /// Migrate files as well as fixing layouts. False for `fix-layout`.
-    pub moves_data: bool,
-    /// `start force`: also move files to a subvolume that is fuller than their present one.
-    pub is_forced: bool,
-    /// The subvolumes whose files this process migrates. Each belongs to exactly one process.
-    pub subvolumes: Vec<usize>,
-    pub parallelism: usize,
+pub use super::subvolume_inode::dht_caller;
+pub use file::{Candidate, allocated_bytes};
+
+/// The wait between changing layouts and the first migration. Clients cache a layout for one second by default.
+pub const LAYOUT_GRACE: Duration = Duration::from_secs(2);
+
+/// How the caller stops and observes the copy of a file's data.
+#[derive(Clone, Copy)]
+pub struct CopyControl<'a> {
+    /// Once this is set, the migration fails with EINTR, and the file stays on its source.
+    pub stop: &'a AtomicBool,
+    /// The migration adds the bytes that it has copied.
+    pub copied_bytes: &'a AtomicU64,
 }
 
-/// The counters of a running rebalance, and the flag that stops it.
-#[derive(Debug, Default)]
-pub struct RebalanceProgress {
-    pub files: AtomicU64,
-    /// The total size of the migrated files.
-    pub bytes: AtomicU64,
-    pub scanned: AtomicU64,
-    /// Files and directories.
-    pub failures: AtomicU64,
-    /// Files that were deliberately left in place.
-    pub skipped: AtomicU64,
-    /// The estimated size of the whole rebalance, in bytes plus a fixed cost per file. It is counted while
-    /// the directory layouts are fixed, and is 0 until that has finished.
-    pub work_total: AtomicU64,
-    /// The rebalance work completed so far, in bytes plus a fixed cost per file.
-    pub work_done: AtomicU64,
-    /// Set this to stop the rebalance. Files that are being copied stay on their source.
-    pub stop: AtomicBool,
-}
-
+/// What a rebalance has done with a file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Outcome {
+pub enum Outcome {
     Moved {
         bytes: u64,
     },
@@ -66,7 +49,7 @@ enum Outcome {
 
 /// Why a rebalance leaves a file on a subvolume that its name does not hash to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-enum SkipReason {
+pub enum SkipReason {
     #[error("a program holds a lock on it")]
     Locked,
     #[error("it keeps changing")]

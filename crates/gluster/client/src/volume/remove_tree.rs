@@ -6,13 +6,13 @@ use std::sync::Arc;
 use gluster_format::ROOT;
 use gluster_format::dict::Dict;
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::healer_client::HealerClient;
+use gluster_sets::operation::{Loc, Removal};
 
 use super::Volume;
 use super::lookup::is_complete;
 use super::{CTIME, PARENT_TIMES};
-use crate::errno::{ensure, optional};
-use crate::healer_client::HealerClient;
-use crate::operation::{Loc, Removal};
 use crate::{Errno, Inode, Result};
 
 impl Volume {

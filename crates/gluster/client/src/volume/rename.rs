@@ -5,13 +5,13 @@ use std::sync::Arc;
 use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::rpc::Caller;
+use gluster_sets::keys::{INTERNAL_FOP_KEY, ONLY_LINK_FILE, internal_xdata};
+use gluster_sets::lock::HeldLocks;
 
 use super::Volume;
 use super::entry_ops::FORCE_REPLACE_KEY;
 use super::namespace_locks::HeldNames;
 use super::{CTIME, Expected, PARENT_TIMES, Retries};
-use crate::keys::{INTERNAL_FOP_KEY, ONLY_LINK_FILE, internal_xdata};
-use crate::lock::HeldLocks;
 use crate::{Errno, Inode, Result};
 
 /// The lock domain that excludes a file's migration (`DHT_FILE_MIGRATE_DOMAIN`).

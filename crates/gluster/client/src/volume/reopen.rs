@@ -6,14 +6,14 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{ANONYMOUS_FD, LockCommand, LockRange};
 use gluster_format::open_flags::CREATION_FLAGS;
 use gluster_format::rpc::Caller;
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::inode::{Fds, Handle};
+use gluster_sets::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata};
+use gluster_sets::per_copy::PerCopy;
+use gluster_sets::replicate::Absence;
+use gluster_sets::subvolume::Subvolume;
 
 use super::Volume;
-use crate::brick_set::BrickSet;
-use crate::inode::{Fds, Handle};
-use crate::lock_ranges::{RETAKE_ATTEMPTS, RETAKE_PAUSE, retake_xdata};
-use crate::per_copy::PerCopy;
-use crate::replicate::Absence;
-use crate::subvolume::Subvolume;
 use crate::{Errno, Result};
 
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -191,7 +191,7 @@ async fn open_again(
     let absent = replies[0].absent();
     let is_urgent = occasion == Occasion::BrickChange
         || !handle.locks().is_empty()
-        || !subvolume.has_quorum(subvolume.copies().difference(absent));
+        || !subvolume.has_quorum(subvolume.members().difference(absent));
     let set = match subvolume.replicas() {
         Some(set) if is_urgent && !absent.is_empty() && set.replica_count() > 1 => set,
         _ => return replies,

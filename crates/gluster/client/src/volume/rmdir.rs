@@ -5,14 +5,14 @@ use gluster_format::Gfid;
 use gluster_format::dict::{Dict, Value};
 use gluster_format::lease::FLUSH_ON_REUSE_KEY;
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::operation::{LookupResult, Removal};
 
 use super::Volume;
 use super::entry_ops::is_directory;
 use super::lookup::{ATTEMPTS_MAX, is_complete};
 use super::subvolume_inode::dht_caller;
 use super::{CTIME, PARENT_TIMES};
-use crate::errno::{ensure, optional};
-use crate::operation::{LookupResult, Removal};
 use crate::{Errno, Inode, Result};
 
 impl Volume {

@@ -4,10 +4,10 @@ use futures_util::future::join_all;
 use gluster_format::fop::StatFs;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, ROOT};
+use gluster_sets::operation::Capacity;
+use gluster_sets::subvolume::Subvolume;
 
 use super::disk_usage::Space;
-use crate::operation::Capacity;
-use crate::subvolume::Subvolume;
 use crate::{Errno, Inode, Result};
 
 impl Space<'_> {

@@ -8,19 +8,19 @@ use gluster_format::fop::PrePost;
 use gluster_format::iatt::{Iatt, Times};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, brick};
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::keys::internal_xdata;
+use gluster_sets::layout::LINK;
+use gluster_sets::operation::{
+    Loc, LookupResult, MetadataLock, MetadataTarget, NewEntry, NewInode, Reach, Removal, XattrChange,
+};
+use gluster_sets::subvolume::Subvolume;
 
 use super::Volume;
 use super::attributes::SetAttributes;
 use super::entry_ops::{LINK_FILE, gfid_xdata};
 use super::quota::LIMITS;
-use crate::brick_set::BrickSet;
-use crate::errno::{ensure, optional};
-use crate::keys::internal_xdata;
-use crate::layout::LINK;
-use crate::operation::{
-    Loc, LookupResult, MetadataLock, MetadataTarget, NewEntry, NewInode, Reach, Removal, XattrChange,
-};
-use crate::subvolume::Subvolume;
 use crate::{Errno, Result};
 
 /// The pid `GF_CLIENT_PID_DEFRAG`. Bricks exempt it from root squashing, and show it the xattr with the
@@ -32,7 +32,8 @@ const SELINUX_LABEL: &str = "trusted.glusterfs.selinux";
 
 pub(super) type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
 
-pub(super) fn dht_caller() -> Caller<'static> {
+/// The credentials of DHT's own requests, and of a rebalance.
+pub fn dht_caller() -> Caller<'static> {
     Caller { pid: REBALANCE_PID, ..Caller::default() }
 }
 
@@ -64,7 +65,7 @@ impl<'a> SubvolumeInode<'a> {
     }
 
     pub fn members(self) -> BrickSet {
-        self.subvolume().copies()
+        self.subvolume().members()
     }
 
     pub const fn reach(self) -> Reach {

@@ -9,14 +9,14 @@ use gluster_format::dict::Dict;
 use gluster_format::fop::{LockCommand, LockRange};
 use gluster_format::open_flags::{CREATION_FLAGS, OpenFlags};
 use gluster_format::rpc::Caller;
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::errno::optional;
+use gluster_sets::operation::{DataChange, DataOptions, Loc, LookupResult};
 
 use super::Volume;
 use super::entry_ops::is_directory;
 use super::rename::HashedEntry;
 use super::{CTIME, MTIME, PARENT_TIMES};
-use crate::brick_set::BrickSet;
-use crate::errno::optional;
-use crate::operation::{DataChange, DataOptions, Loc, LookupResult};
 use crate::{Errno, Handle, Inode, Result};
 
 /// How often a lock is tried when reclaiming it. The brick may not have noticed yet that the previous

@@ -4,12 +4,12 @@ use futures_channel::oneshot;
 use futures_util::FutureExt;
 use gluster_format::Gfid;
 use gluster_format::fop::Request;
+use gluster_sets::payload::Payload;
+use gluster_sets::reply::RawReply;
+use gluster_sets::transport::Task;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::payload::Payload;
-use crate::reply::RawReply;
-use crate::transport::Task;
 
 /// A transport whose bricks accept every request. It records the order in which they were called.
 #[derive(Default)]

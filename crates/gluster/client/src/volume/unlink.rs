@@ -4,14 +4,14 @@ use futures_util::future::join;
 use gluster_format::Gfid;
 use gluster_format::dict::Dict;
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::optional;
+use gluster_sets::keys::ONLY_LINK_FILE;
+use gluster_sets::operation::Removal;
 
 use super::Volume;
 use super::lookup::ATTEMPTS_MAX;
 use super::rename::HashedEntry;
 use super::{CTIME, Expected, PARENT_TIMES};
-use crate::errno::optional;
-use crate::keys::ONLY_LINK_FILE;
-use crate::operation::Removal;
 use crate::{Errno, Inode, Result};
 
 impl Volume {

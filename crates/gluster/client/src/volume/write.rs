@@ -5,13 +5,13 @@ use gluster_format::fop::PrePost;
 use gluster_format::iatt::Iatt;
 use gluster_format::open_flags::{O_APPEND, O_WRONLY};
 use gluster_format::rpc::{CallTime, Caller};
+use gluster_sets::inode::{Fds, Handle};
+use gluster_sets::operation::{DataChange, DataOptions, Loc};
 
 use super::Volume;
 use super::migration::PHASE_ONE_BITS;
 use super::read::DataTarget;
 use super::{CTIME, FileLock, MTIME};
-use crate::inode::{Fds, Handle};
-use crate::operation::{DataChange, DataOptions, Loc};
 use crate::{Allocation, Payload, Result};
 
 /// What a layer above DHT requires of a [`DataChange`].

@@ -5,11 +5,11 @@ use std::time::Duration;
 use gluster_format::Gfid;
 use gluster_format::ping_timeout::RESUME_MARGIN;
 use gluster_format::write_delegation::GRACE_MIN;
+use gluster_sets::delegations::Delegations;
+use gluster_sets::subvolume::Subvolume;
 use parking_lot::Mutex;
 
 use super::Health;
-use crate::delegations::Delegations;
-use crate::subvolume::Subvolume;
 use crate::{Errno, Inode, Result, Transport};
 
 const PAUSE: Duration = Duration::from_millis(10);

@@ -10,15 +10,15 @@ use gluster_format::dict::{Dict, Value};
 use gluster_format::fop::Values;
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::optional;
+use gluster_sets::healer_client::HealerClient;
+use gluster_sets::keys::DIRTY;
+use gluster_sets::lock::HeldLocks;
+use gluster_sets::operation::{Aspect, MetadataLock, MetadataTarget, XattrChange, xattrs_request};
 
 use super::CTIME;
 use super::Volume;
 use super::split_brain::is_split_brain_command;
-use crate::errno::optional;
-use crate::healer_client::HealerClient;
-use crate::keys::DIRTY;
-use crate::lock::HeldLocks;
-use crate::operation::{Aspect, MetadataLock, MetadataTarget, XattrChange, xattrs_request};
 use crate::{Errno, Inode, Result};
 
 pub(super) const ACCESS_ACL: &[u8] = b"system.posix_acl_access";

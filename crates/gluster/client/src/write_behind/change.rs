@@ -8,10 +8,10 @@ use gluster_format::Gfid;
 use gluster_format::rpc::{CallTime, Caller};
 use gluster_format::write_delegation::BufferHeader;
 use gluster_format::xdr::{Reader, Xdr};
+use gluster_sets::claims::overlap;
 use uuid::Uuid;
 
 use super::Layers;
-use crate::claims::overlap;
 use crate::{Buffer, Errno, Handle, Inode, Result, WriteFailure};
 
 /// A smaller write gains more by waiting to be merged.

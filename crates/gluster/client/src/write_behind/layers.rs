@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_sets::delegations::Delegations;
+use gluster_sets::operation::DataChange;
+use gluster_sets::subvolume::Subvolume;
 
-use crate::delegations::Delegations;
-use crate::operation::DataChange;
 use crate::shard::{Blocks, Sharding};
-use crate::subvolume::Subvolume;
 use crate::volume::DataTarget;
 use crate::{Inode, Payload, Result, Volume};
 

@@ -1,7 +1,8 @@
 //! The output of `gluster volume heal VOLNAME info`, as text and XML. Entries are printed as they are found.
 
 use futures_executor::block_on;
-use gluster_client::{Errno, HealEntry, HealStatus, Volume};
+use gluster_client::{Errno, Volume};
+use gluster_repair::{HealEntry, HealStatus, SelfHeal};
 use uuid::Uuid;
 use xml_escape::{Style, escape};
 
@@ -50,7 +51,7 @@ impl Listing {
     /// Returns the brick's status and the counts to print after the entries.
     fn scan(self, volume: &Volume, brick: &Brick, show: impl Fn(HealEntry)) -> (String, Vec<String>) {
         let mut counts = vec![0_u64; self.totals().len()];
-        let outcome = block_on(volume.heal_info(brick.position, |entry| {
+        let outcome = block_on(SelfHeal::of(volume).heal_info(brick.position, |entry| {
             for (count, (_, _, status)) in counts.iter_mut().zip(self.totals()) {
                 *count += u64::from(status.is_none_or(|status| status == entry.status));
             }
@@ -107,8 +108,8 @@ pub fn print_xml(volume: &Volume, bricks: &[Brick], listing: Listing) {
     print_line(format!("{XML_START}\n    <bricks>"));
     let element = |name: &str, text: &str| print_line(format!("        <{name}>{}</{name}>", escaped(text)));
     for brick in bricks {
-        let server =
-            block_on(volume.server_of(brick.position)).map_or_else(|| "-".to_owned(), |id| id.to_string());
+        let server = block_on(SelfHeal::of(volume).server_of(brick.position))
+            .map_or_else(|| "-".to_owned(), |id| id.to_string());
         print_line(format!("      <brick hostUuid=\"{server}\">"));
         element("name", &brick.name);
         let (status, values) = listing.scan(volume, brick, |entry| {
@@ -132,7 +133,7 @@ pub fn print_xml(volume: &Volume, bricks: &[Brick], listing: Listing) {
 pub fn check_healed(volume: &Volume, bricks: &[Brick]) -> Result<(), Failure> {
     let outcome = bricks.iter().try_for_each(|brick| {
         let mut outcome = Ok(());
-        block_on(volume.heal_info(brick.position, |_| outcome = Err(Errno::AGAIN))).and(outcome)
+        block_on(SelfHeal::of(volume).heal_info(brick.position, |_| outcome = Err(Errno::AGAIN))).and(outcome)
     });
     outcome.map_err(|errno| {
         let again = "Please execute the command again after";

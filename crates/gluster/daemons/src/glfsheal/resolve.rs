@@ -5,7 +5,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use futures_executor::block_on;
-use gluster_client::{Errno, FileName, HealStatus, Resolution, ResolveError, Volume};
+use gluster_client::{Errno, Volume};
+use gluster_repair::{FileName, HealStatus, Resolution, ResolveError, SelfHeal, SplitBrainAdmin};
 use uuid::Uuid;
 
 use super::{Brick, Failure, print_line, strerror};
@@ -31,7 +32,7 @@ pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Fai
     }
     if let Some((directory, name)) = path.parent().zip(path.file_name()) {
         let parent = directory.as_os_str().as_bytes();
-        block_on(volume.split_brain().names_directory(FileName::Path(parent))).map_err(|errno| {
+        block_on(SplitBrainAdmin::of(volume).names_directory(FileName::Path(parent))).map_err(|errno| {
             Failure::plain(format!("Lookup failed on {}:{}", directory.display(), strerror(errno)))
         })?;
         let report_kept = |kept: &[u8]| {
@@ -41,7 +42,7 @@ pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Fai
                 kept.display()
             ));
         };
-        match block_on(volume.split_brain().resolve_name(parent, name.as_bytes(), by, report_kept)) {
+        match block_on(SplitBrainAdmin::of(volume).resolve_name(parent, name.as_bytes(), by, report_kept)) {
             Ok(()) => {
                 print_line(format!("GFID split-brain resolved for file {shown}"));
                 return Ok(());
@@ -64,8 +65,8 @@ pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Fai
 }
 
 fn inode(volume: &Volume, file: FileName<'_>, shown: &str, by: Resolution<'_>) -> Result<(), Failure> {
-    let is_directory =
-        block_on(volume.split_brain().names_directory(file)).map_err(|errno| lookup_failed(shown, errno))?;
+    let is_directory = block_on(SplitBrainAdmin::of(volume).names_directory(file))
+        .map_err(|errno| lookup_failed(shown, errno))?;
     match by {
         Resolution::BiggerFile if is_directory => {
             return Err(Failure::plain("'bigger-file' not a valid option for directories.".into()));
@@ -77,12 +78,12 @@ fn inode(volume: &Volume, file: FileName<'_>, shown: &str, by: Resolution<'_>) -
         }
         _ => {}
     }
-    block_on(volume.split_brain().resolve(file, by)).map_err(|why| match why {
+    block_on(SplitBrainAdmin::of(volume).resolve(file, by)).map_err(|why| match why {
         ResolveError::Failed(errno) if is_directory => unmerged(volume, file, shown, errno),
         ResolveError::Failed(errno) => Failure(errno, format!("Healing {shown} failed:{}.", strerror(errno))),
         why => Failure::plain(format!("Healing {shown} failed: {why}.")),
     })?;
-    match block_on(volume.split_brain().sharded_gfid(file)).map(Uuid::from_bytes) {
+    match block_on(SplitBrainAdmin::of(volume).sharded_gfid(file)).map(Uuid::from_bytes) {
         None => print_line(format!("Healed {shown}.")),
         Some(gfid) => print_line(format!(
             "Healed the first block of {shown}, which is sharded.\n\
@@ -96,7 +97,7 @@ fn inode(volume: &Volume, file: FileName<'_>, shown: &str, by: Resolution<'_>) -
 /// A directory cannot be merged while names in it belong to different files.
 fn unmerged(volume: &Volume, directory: FileName<'_>, shown: &str, errno: Errno) -> Failure {
     let mut message = format!("Healing {shown} failed:{}.", strerror(errno));
-    let names = block_on(volume.split_brain().disputed_names(directory));
+    let names = block_on(SplitBrainAdmin::of(volume).disputed_names(directory));
     if !names.is_empty() {
         message +=
             "\nThese names in it belong to different files on the bricks. Resolve each by its own path:";
@@ -111,7 +112,7 @@ fn unmerged(volume: &Volume, directory: FileName<'_>, shown: &str, errno: Errno)
 /// (`split-brain source-brick` without a file name).
 pub fn all(volume: &Volume, brick: &Brick) -> Result<(), Failure> {
     let mut split = Vec::new();
-    block_on(volume.heal_info(brick.position, |entry| {
+    block_on(SelfHeal::of(volume).heal_info(brick.position, |entry| {
         split.extend((entry.status == HealStatus::SplitBrain).then_some(entry.gfid));
     }))
     .map_err(|errno| Failure(errno, format!("Status: {}\nNumber of healed entries: -\n", strerror(errno))))?;

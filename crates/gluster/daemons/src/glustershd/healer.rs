@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_executor::block_on;
-use gluster_client::{BrickPosition, CrawlStats, Volume};
+use gluster_client::Volume;
 use gluster_connections::error::DaemonError;
 use gluster_format::crawl::{CrawlEvent, HealOp};
 use gluster_format::dict::Dict;
+use gluster_repair::{BrickPosition, CrawlStats, SelfHeal};
 use observe::text::count;
 use observe::{Kind, Subject, condition, metric};
 use parking_lot::{Condvar, Mutex};
@@ -150,7 +151,7 @@ impl Healer {
             self.schedule.lock().is_crawling = false;
             observe::refresh();
             let is_quiet = !has_healed && trigger == CrawlTrigger::Timeout;
-            pause = if is_quiet { (pause * 2).min(volume.heal_timeout()) } else { PAUSE_MIN };
+            pause = if is_quiet { (pause * 2).min(SelfHeal::of(&volume).heal_timeout()) } else { PAUSE_MIN };
             // Healing a directory puts its new entries into the index.
             wait = if has_healed { Duration::ZERO } else { pause };
         }
@@ -180,8 +181,8 @@ impl Healer {
 
     /// This server's bricks whose replica sets have enough bricks connected to heal.
     fn bricks(&self, volume: &Volume) -> Vec<BrickPosition> {
-        let mut bricks = block_on(volume.bricks_of(self.server));
-        bricks.retain(|brick| volume.can_heal(*brick));
+        let mut bricks = block_on(SelfHeal::of(volume).bricks_of(self.server));
+        bricks.retain(|brick| SelfHeal::of(volume).can_heal(*brick));
         bricks
     }
 
@@ -204,7 +205,7 @@ impl Healer {
             (Instant::now(), CrawlEvent { kind: kind.into(), start: ctime(), ..CrawlEvent::default() });
         self.crawls.lock().entry(brick).or_default().running = Some((crawl.clone(), Arc::clone(volume)));
         let BrickPosition { subvolume, replica } = brick;
-        if let Err(why) = block_on(volume.heal_brick(brick, is_full)) {
+        if let Err(why) = block_on(SelfHeal::of(volume).heal_brick(brick, is_full)) {
             tracing::warn!(
                 volume = self.graph.name(),
                 subvolume,
@@ -214,7 +215,7 @@ impl Healer {
             );
         }
         let stats @ CrawlStats { healed, split, failed, nameless, copied_bytes } =
-            volume.heal_progress(brick);
+            SelfHeal::of(volume).heal_progress(brick);
         if stats != CrawlStats::default() {
             let took_ms = start.elapsed().as_millis();
             tracing::info!(
@@ -289,8 +290,9 @@ impl Healer {
     fn statistics(&self) -> Dict<'static> {
         let mut output = Dict::default();
         for (brick, History { ended, running, .. }) in &*self.crawls.lock() {
-            let running =
-                running.iter().map(|(crawl, volume)| counted(crawl.clone(), volume.heal_progress(*brick)));
+            let running = running
+                .iter()
+                .map(|(crawl, volume)| counted(crawl.clone(), SelfHeal::of(volume).heal_progress(*brick)));
             let all: Vec<CrawlEvent> = ended.iter().cloned().chain(running).collect();
             CrawlEvent::write_all(&all, (brick.subvolume, brick.replica), &mut output);
         }

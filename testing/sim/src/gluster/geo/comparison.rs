@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gluster_client::{BrickPosition, Errno, FileSystem, Inode};
+use gluster_client::{Errno, FileSystem, Inode};
 use gluster_format::open_flags::O_RDONLY;
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, shard};
 use gluster_geo::Pace;
+use gluster_repair::{BrickPosition, SelfHeal};
 
 use super::{Session, Site, kept};
 use crate::gluster::MS;
@@ -111,7 +112,7 @@ pub async fn heal_secondary(mount: &Mount) {
         [false, false, true, false].into_iter().flat_map(|it| (0..replicas).map(move |at| (it, at)))
     {
         // The comparison finds what remains.
-        let _ = volume.heal_brick(BrickPosition { subvolume: 0, replica }, is_full).await;
+        let _ = SelfHeal::of(&volume).heal_brick(BrickPosition { subvolume: 0, replica }, is_full).await;
     }
 }
 

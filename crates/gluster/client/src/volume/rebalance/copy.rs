@@ -8,11 +8,11 @@ use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
 use gluster_format::iatt::Iatt;
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::errno::ensure;
 
-use super::RebalanceProgress;
+use super::CopyControl;
 use super::open_file::OpenFile;
-use crate::brick_set::BrickSet;
-use crate::errno::ensure;
 use crate::{Errno, Result};
 
 const BLOCK_BYTES: u64 = 1 << 20;
@@ -26,13 +26,13 @@ pub(super) async fn copy(
     from: &OpenFile<'_>,
     to: &OpenFile<'_>,
     attributes: &Iatt,
-    progress: &RebalanceProgress,
+    control: CopyControl<'_>,
 ) -> Result<()> {
     let is_sparse = attributes.blocks.saturating_mul(512) < attributes.size;
     let member = from.file.good_brick().await?;
     let mut offset = 0;
     loop {
-        ensure(!progress.stop.load(Relaxed), Errno::INTR)?;
+        ensure(!control.stop.load(Relaxed), Errno::INTR)?;
         if is_sparse {
             offset = from.seek_data(member, offset).await;
         }
@@ -46,7 +46,7 @@ pub(super) async fn copy(
         // Abort if our source brick has become stale: a client that cannot reach it writes only to the
         // others.
         ensure(from.file.good_brick().await? == member, Errno::BUSY)?;
-        progress.work_done.fetch_add(block.end - block.start, Relaxed);
+        control.copied_bytes.fetch_add(block.end - block.start, Relaxed);
         offset = block.end;
     }
 }

@@ -4,16 +4,16 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use gluster_format::Gfid;
 use gluster_format::iatt::Iatt;
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::inode::{FILE, kind};
+use gluster_sets::layout::Layout;
+use gluster_sets::lock::Lock;
+use gluster_sets::operation::Loc;
 
 use super::migrate::{Migration, create_destination};
 use super::record::Name;
 use super::recover::recover;
-use super::{Outcome, RebalancePlan, RebalanceProgress, SkipReason, special};
-use crate::errno::{ensure, optional};
-use crate::inode::{FILE, kind};
-use crate::layout::Layout;
-use crate::lock::Lock;
-use crate::operation::Loc;
+use super::{CopyControl, Outcome, SkipReason, special};
 use crate::volume::entry_ops::is_directory;
 use crate::volume::namespace_locks::ENTRY_SYNC_DOMAIN;
 use crate::volume::rename::FILE_MIGRATE_DOMAIN;
@@ -24,10 +24,11 @@ use crate::{Errno, Result, Volume};
 const ATTEMPTS_MAX: usize = 3;
 
 /// A file (any non-directory) that the rebalance found on subvolume `at` and may have to migrate.
-pub(super) struct Candidate<'a> {
+pub struct Candidate<'a> {
     pub volume: &'a Volume,
-    pub plan: &'a RebalancePlan,
-    pub progress: &'a RebalanceProgress,
+    /// `start force`: also move the file to a subvolume that is fuller than its present one.
+    pub is_forced: bool,
+    pub control: CopyControl<'a>,
     pub parent: Gfid,
     pub layout: &'a Layout,
     pub at: usize,
@@ -37,7 +38,8 @@ pub(super) struct Candidate<'a> {
     pub is_in_migration: bool,
 }
 
-pub(super) fn allocated_bytes(file: &Iatt) -> u64 {
+/// The bytes that a migration has to copy.
+pub fn allocated_bytes(file: &Iatt) -> u64 {
     file.size.min(file.blocks.saturating_mul(512))
 }
 
@@ -50,7 +52,7 @@ impl Candidate<'_> {
     /// repairs its link files.
     pub async fn process(self, moves: bool) -> Result<Outcome> {
         let Self { volume, at, .. } = self;
-        ensure(!self.progress.stop.load(Relaxed), Errno::INTR)?;
+        ensure(!self.control.stop.load(Relaxed), Errno::INTR)?;
         let hashed = self.layout.hashed_subvolume(self.name).ok_or(Errno::IO)?;
         if self.is_in_migration {
             volume.recover_migration(at, self.gfid, &[self.name()]).await?;
@@ -136,7 +138,7 @@ impl Candidate<'_> {
             let migration =
                 Migration::open(source, create_destination(source, to, &all).await?, &all).await?;
             let holds_locks = self.volume.transport.epoch() == epoch;
-            let done = if holds_locks { migration.run(self.progress).await } else { Err(Errno::NOTCONN) };
+            let done = if holds_locks { migration.run(self.control).await } else { Err(Errno::NOTCONN) };
             migration.close();
             done?;
         } else {
@@ -170,7 +172,7 @@ impl Candidate<'_> {
             - percent(to.free_bytes.saturating_sub(bytes), to.total_bytes);
         Ok(if !to.fits(bytes) {
             Err(SkipReason::DestinationFull)
-        } else if lead >= 1.0 && !self.plan.is_forced {
+        } else if lead >= 1.0 && !self.is_forced {
             Err(SkipReason::DestinationFuller)
         } else {
             Ok(hashed)

@@ -4,10 +4,10 @@ use gluster_format::Gfid;
 use gluster_format::brick::{MDATA, decode_mdata};
 use gluster_format::iatt::Iatt;
 use gluster_format::rpc::Caller;
+use gluster_sets::errno::ensure;
+use gluster_sets::layout::{HashRange, Layout, UNCOMMITTED};
+use gluster_sets::operation::Loc;
 
-use crate::errno::ensure;
-use crate::layout::{HashRange, Layout, UNCOMMITTED};
-use crate::operation::Loc;
 use crate::volume::Volume;
 use crate::volume::layouts::{ownership, replicate_from_mds};
 use crate::volume::subvolume_inode::{Xattrs, dht_caller};
@@ -22,11 +22,7 @@ impl Volume {
     }
 
     /// Applies `update` to a directory's layout under the layout lock, and returns the new layout.
-    pub(super) async fn update_layout(
-        &self,
-        gfid: Gfid,
-        update: impl Fn(&Layout) -> Layout,
-    ) -> Result<Layout> {
+    pub async fn update_layout(&self, gfid: Gfid, update: impl Fn(&Layout) -> Layout) -> Result<Layout> {
         let old = self.read_layout(gfid).await?;
         if update(&old) == old {
             return Ok(old);
@@ -70,7 +66,7 @@ impl Volume {
     /// Copies to the remaining subvolumes what only a decommissioned one may know about a directory: the
     /// latest timestamps and, if it is the MDS, the owner, mode and xattrs.
     /// Fails with EBUSY if clients keep changing those.
-    pub(super) async fn hand_over(&self, gfid: Gfid, layout: &Layout, from: usize) -> Result<()> {
+    pub async fn hand_over(&self, gfid: Gfid, layout: &Layout, from: usize) -> Result<()> {
         let is_leaving = &self.options.is_decommissioned;
         if !is_leaving[from] {
             return Ok(());
@@ -113,7 +109,7 @@ impl Volume {
 
     /// Redistributes a directory's hash ranges over the current subvolumes. Each range gets `mark` as its
     /// commit hash, unless it already has `committed`, the commit hash of this rebalance.
-    pub(super) async fn fix_layout(&self, gfid: Gfid, mark: u32, committed: u32) -> Result<Layout> {
+    pub async fn fix_layout(&self, gfid: Gfid, mark: u32, committed: u32) -> Result<Layout> {
         let shares = self.layout_shares(gfid, &self.path(gfid, None), false, &[]).await;
         let fix = |old: &Layout| {
             let is_leaving = |(part, is_leaving): (&Option<HashRange>, &bool)| {

@@ -6,16 +6,16 @@ use gluster_format::brick::PROTECT_WRITES;
 use gluster_format::fop::{LockCommand, LockKind};
 use gluster_format::iatt::Iatt;
 use gluster_format::lease::SHARD_XATTR_PREFIX;
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::inode::is_link;
+use gluster_sets::keys::{ONLY_CLOSED, ONLY_LINK_FILE};
+use gluster_sets::layout::{LINK, MIGRATION_RECORD};
+use gluster_sets::operation::Loc;
 
-use super::RebalanceProgress;
+use super::CopyControl;
 use super::copy::{copy, is_equal};
 use super::open_file::OpenFile;
 use super::record::{MigrationRecord, Name, ReplicaState};
-use crate::errno::{ensure, optional};
-use crate::inode::is_link;
-use crate::keys::{ONLY_CLOSED, ONLY_LINK_FILE};
-use crate::layout::{LINK, MIGRATION_RECORD};
-use crate::operation::Loc;
 use crate::volume::entry_ops::LINK_MODE;
 use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
 use crate::volume::subvolume_inode::{SubvolumeInode, Xattrs, dht_caller};
@@ -136,14 +136,14 @@ impl<'a> Migration<'a> {
     /// Runs the migration. After an error the file is intact, but needs [`super::recover`].
     /// Fails with EAGAIN if an application holds a lock on the file; EBUSY if the file changed in a way that clients do
     /// not mirror; EINTR if the rebalance was stopped.
-    pub async fn run(&self, progress: &RebalanceProgress) -> Result<()> {
+    pub async fn run(&self, control: CopyControl<'_>) -> Result<()> {
         self.source.posix_lock(LockCommand::Get, LockKind::Write).await?;
         if self.destination.file.subvolume().needs_durable_names() {
             // A version step cannot be completed on a brick that has lost the inode in a power failure.
             self.destination.file.sync_names(self.names).await?;
         }
         let attributes = self.source.file.without_writes(Box::pin(self.begin())).await?;
-        copy(&self.source, &self.destination, &attributes, progress).await?;
+        copy(&self.source, &self.destination, &attributes, control).await?;
         self.flush().await?;
         if self.destination.may_have_lost_writes() && !is_equal(&self.source, &self.destination).await? {
             return Err(Errno::BUSY);

@@ -9,12 +9,12 @@ use gluster_format::fop::{ANONYMOUS_FD, LockCommand, LockKind, LockRange, Lookup
 use gluster_format::open_flags::{O_RDWR, OpenFlags};
 use gluster_format::rpc::Caller;
 use gluster_format::{Gfid, lock_domain};
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::errno::ensure;
+use gluster_sets::inode::Fds;
+use gluster_sets::lock::Lock;
+use gluster_sets::operation::{DataChange, DataOptions};
 
-use crate::brick_set::BrickSet;
-use crate::errno::ensure;
-use crate::inode::Fds;
-use crate::lock::Lock;
-use crate::operation::{DataChange, DataOptions};
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
 use crate::{Errno, Payload, ReadBytes, Result};
 

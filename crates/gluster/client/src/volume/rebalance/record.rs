@@ -2,10 +2,10 @@
 
 use gluster_format::iatt::Iatt;
 use gluster_format::{Gfid, brick};
+use gluster_sets::inode::is_link;
+use gluster_sets::layout::{LINK, MIGRATION_RECORD};
 
 use crate::Result;
-use crate::inode::is_link;
-use crate::layout::{LINK, MIGRATION_RECORD};
 use crate::volume::migration::is_phase_one;
 use crate::volume::subvolume_inode::{SubvolumeInode, Xattrs};
 
@@ -112,7 +112,7 @@ impl SubvolumeInode<'_> {
     /// Fsyncs the parent directories of `names`, skipping any that no longer exist.
     pub(super) async fn sync_names(self, names: &[Name]) -> Result<()> {
         for siblings in names.chunk_by(|a, b| a.0 == b.0) {
-            crate::errno::optional(self.sync_directory(siblings[0].0).await)?;
+            gluster_sets::errno::optional(self.sync_directory(siblings[0].0).await)?;
         }
         Ok(())
     }

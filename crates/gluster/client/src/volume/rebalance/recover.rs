@@ -4,12 +4,12 @@
 use gluster_format::Gfid;
 use gluster_format::brick::PROTECT_WRITES;
 use gluster_format::iatt::Iatt;
+use gluster_sets::errno::optional;
+use gluster_sets::layout::{LINK, MIGRATION_RECORD};
 
 use super::copy::is_equal;
 use super::migrate::{Migration, clear_marks, remove_retired_source};
 use super::record::{MigrationRecord, Name, ReplicaState};
-use crate::errno::optional;
-use crate::layout::{LINK, MIGRATION_RECORD};
 use crate::volume::Volume;
 use crate::volume::entry_ops::LINK_MODE;
 use crate::volume::migration::{PHASE_ONE_BITS, is_phase_one};
@@ -36,7 +36,7 @@ impl Volume {
     }
 
     /// Frees the data that an abandoned migration has left in the link file `gfid` on subvolume `at`.
-    pub(in crate::volume) async fn discard_abandoned_copy(&self, at: usize, gfid: Gfid) -> Result<()> {
+    pub async fn discard_abandoned_copy(&self, at: usize, gfid: Gfid) -> Result<()> {
         let copy = self.inode_on(at, gfid).strict();
         let link_to = copy.inspect().await?.iter().find_map(|replica| replica.link_to);
         let Some(other) = link_to.filter(|other| *other != at) else { return Ok(()) };

@@ -1,12 +1,13 @@
 //! Migrates one file on request (`trusted.distribute.migrate-data`).
 
-use gluster_format::Gfid;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use super::crawl::LAYOUT_GRACE;
+use gluster_format::Gfid;
+use gluster_sets::layout::{Layout, MIGRATING};
+
 use super::file::Candidate;
 use super::record::Name;
-use super::{Outcome, RebalancePlan, RebalanceProgress, SkipReason};
-use crate::layout::{Layout, MIGRATING, UNCOMMITTED};
+use super::{CopyControl, LAYOUT_GRACE, Outcome, SkipReason};
 use crate::volume::Volume;
 use crate::volume::subvolume_inode::dht_caller;
 use crate::{Errno, Result};
@@ -34,19 +35,11 @@ impl Volume {
             self.update_layout(parent, mark).await?;
             let _ = self.transport.sleep(LAYOUT_GRACE).await;
         }
-        let plan = RebalancePlan {
-            commit_hash: UNCOMMITTED,
-            moves_data: true,
-            is_forced,
-            subvolumes: vec![at],
-            parallelism: 1,
-        };
         let volume = self;
-        let plan = &plan;
-        let progress = &RebalanceProgress::default();
+        let control = CopyControl { stop: &AtomicBool::default(), copied_bytes: &AtomicU64::default() };
         let layout = &*layout;
         let is_in_migration = volume.inode_on(at, gfid).lookup().await?.link_to.is_some();
-        let file = Candidate { volume, plan, progress, parent, layout, at, name, gfid, is_in_migration };
+        let file = Candidate { volume, is_forced, control, parent, layout, at, name, gfid, is_in_migration };
         match file.process(true).await? {
             Outcome::Moved { .. } => Ok(()),
             Outcome::Settled => Err(Errno::EXIST),

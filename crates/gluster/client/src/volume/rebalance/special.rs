@@ -4,13 +4,13 @@
 
 use gluster_format::dict::Dict;
 use gluster_format::iatt::Iatt;
+use gluster_sets::brick_set::BrickSet;
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::inode::{SYMBOLIC_LINK, kind};
+use gluster_sets::keys::ONLY_LINK_FILE;
+use gluster_sets::operation::{Loc, NewInode};
 
 use super::record::Name;
-use crate::brick_set::BrickSet;
-use crate::errno::{ensure, optional};
-use crate::inode::{SYMBOLIC_LINK, kind};
-use crate::keys::ONLY_LINK_FILE;
-use crate::operation::{Loc, NewInode};
 use crate::volume::entry_ops::gfid_xdata;
 use crate::volume::subvolume_inode::{SubvolumeInode, dht_caller};
 use crate::{Errno, Result};

@@ -4,11 +4,12 @@
 //! it dies in between, replicas disagree on which copy is the file, and recovery could not tell which copy
 //! has the newer xattrs. A client therefore finishes the switch first.
 
+use gluster_sets::errno::{ensure, optional};
+use gluster_sets::layout::MIGRATION_RECORD;
+use gluster_sets::lock::HeldLocks;
+use gluster_sets::operation::LookupResult;
+
 use super::record::MigrationRecord;
-use crate::errno::{ensure, optional};
-use crate::layout::MIGRATION_RECORD;
-use crate::lock::HeldLocks;
-use crate::operation::LookupResult;
 use crate::volume::Volume;
 use crate::{Errno, Inode, Result};
 
