@@ -17,7 +17,9 @@ use uuid::Uuid;
 
 use crate::pool::{Peer, Pool};
 pub use geo::{read_session_files, read_sessions, session_files, set_sessions};
-pub use snapshot::{read_snapshot, served_volume, set_field, snapshot, snapshot_volume, writable_copy};
+pub use snapshot::{
+    former_name, read_snapshot, served_volume, set_field, snapshot, snapshot_volume, writable_copy,
+};
 
 /// The op-version that introduced dispersed volumes.
 const DISPERSE_OP_VERSION: u32 = 30_600;

@@ -26,8 +26,10 @@ pub struct Outline {
     is_sharded: bool,
 }
 
-fn file_in(brick: &Brick) -> PathBuf {
-    Path::new(&brick.path).join(INTERNAL_DIR).join("lockstep-volume")
+const FILE_NAME: &str = "lockstep-volume";
+
+fn file_in(directory: &str) -> PathBuf {
+    Path::new(directory).join(INTERNAL_DIR).join(FILE_NAME)
 }
 
 impl Outline {
@@ -64,21 +66,35 @@ impl Outline {
         surplus
     }
 
-    fn read(brick: &Brick) -> Option<Self> {
-        let reader = io::BufReader::new(File::open(file_in(brick)).ok()?.take(FILE_BYTES_MAX));
+    fn read(directory: &str) -> Option<Self> {
+        let reader = io::BufReader::new(File::open(file_in(directory)).ok()?.take(FILE_BYTES_MAX));
         serde_json::from_reader(reader).ok()
+    }
+
+    /// The outlines in those directories of this server that have the path of one of the bricks, if they are of this volume.
+    fn local_outlines(&self) -> impl Iterator<Item = Self> {
+        let paths = self.bricks.iter().filter_map(|brick| Some(&brick[brick.find(":/")? + 1..]));
+        paths.filter_map(Self::read).filter(|other| other.volume_id == self.volume_id)
+    }
+
+    /// Follows the bricks from one outline to the next, because they may have left the volume in turn.
+    fn latest(mut self) -> Self {
+        while let Some(later) = { self.local_outlines().find(|other| other.version > self.version) } {
+            self = later;
+        }
+        self
     }
 
     /// Writes this outline into the brick's directory, unless that has the same or a later one.
     pub fn record(&self, brick: &Brick) -> io::Result<()> {
         // A clone or a re-created volume inherits another volume's outline.
-        if let Some(stored) = Self::read(brick)
+        if let Some(stored) = Self::read(&brick.path)
             && stored.volume_id == self.volume_id
             && (stored.version > self.version || stored.agrees_with(self))
         {
             return Ok(());
         }
-        atomic_file::replace(&file_in(brick), &serde_json::to_vec(self)?, 0o600, Durability::Synced)
+        atomic_file::replace(&file_in(&brick.path), &serde_json::to_vec(self)?, 0o600, Durability::Synced)
     }
 }
 
@@ -86,7 +102,7 @@ impl Outline {
 /// `owner` is the volume id with which that directory is marked.
 pub fn check_definition(volume: &Volume, brick: &Brick, owner: Option<Uuid>) -> Result<(), Refusal> {
     let defined = Outline::of(volume);
-    let Some(stored) = Outline::read(brick) else { return Ok(()) };
+    let Some(stored) = Outline::read(&brick.path) else { return Ok(()) };
     let is_same_volume = stored.volume_id == defined.volume_id;
     let is_outdated = if is_same_volume {
         stored.version > defined.version && !stored.agrees_with(&defined)
@@ -97,15 +113,46 @@ pub fn check_definition(volume: &Volume, brick: &Brick, owner: Option<Uuid>) -> 
     if !is_outdated {
         return Ok(());
     }
-    let later = if is_same_volume && stored.bricks == defined.bricks {
-        format!("{SHARD} {}", if stored.is_sharded { "on" } else { "off" })
+    let latest = stored.latest();
+    let later = if is_same_volume && latest.bricks == defined.bricks {
+        format!("{SHARD} {}", if latest.is_sharded { "on" } else { "off" })
     } else {
-        format!("the bricks {}", stored.bricks.join(" "))
+        format!("the bricks {}", latest.bricks.join(" "))
     };
     Refusal::new(format!(
-        "the definition of volume {name} is outdated: {brick} has seen a later one, with {later}. Restore a later backup. If \
-         there is none, move vols/{name} out of glusterd's working directory on all servers, restart glusterd, and create \
-         the volume again from its latest bricks",
+        "the definition of volume {name} is outdated: {brick} has seen a later one, with {later}. If the other servers have a \
+         later one, run 'gluster volume sync' with one of them. Otherwise restore a later backup. If there is none, move \
+         vols/{name} out of glusterd's working directory on all servers, restart glusterd, and create the volume again from \
+         its latest bricks. Read {INTERNAL_DIR}/{FILE_NAME} in each first: the file with the highest version lists the latest",
         name = volume.name
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_outline_is_found_through_bricks_that_have_left() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| format!("{}/{name}", root.path().display());
+        let outline = |id: u128, version: u32, brick: &str| Outline {
+            volume_id: Uuid::from_u128(id),
+            version,
+            bricks: vec!["b:/elsewhere".into(), format!("fd00::1:{}", path(brick))],
+            is_sharded: false,
+        };
+        let store = |name: &str, outline: &Outline| {
+            let file = file_in(&path(name));
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, serde_json::to_vec(outline).unwrap()).unwrap();
+        };
+        store("second", &outline(1, 5, "third"));
+        store("third", &outline(1, 7, "fourth"));
+        store("fourth", &outline(1, 7, "fourth"));
+        assert_eq!(outline(1, 3, "second").latest(), outline(1, 7, "fourth"));
+        // Another volume may have been made of a directory.
+        store("fourth", &outline(2, 9, "fifth"));
+        assert_eq!(outline(1, 3, "second").latest(), outline(1, 7, "fourth"));
+    }
 }

@@ -125,6 +125,19 @@ impl Pool {
         self.snapshots.iter().filter_map(|snapshot| Some((snapshot, reused_brick(snapshot)?))).collect()
     }
 
+    /// Gives the snapshots of volumes that GlusterFS has deleted an origin that no volume can have. GlusterFS does not see
+    /// all snapshots, and a new volume of the same name must neither restore nor displace them.
+    pub fn disown_snapshots_of_deleted_volumes(&mut self) {
+        for snapshot in self.snapshots.iter_mut().filter(|snapshot| !snapshot.suits_glusterfs()) {
+            // A volume gets a random user when it is created, and keeps it through every restore.
+            let is_origin =
+                |volume: &Volume| volume.name == snapshot.origin && volume.user == snapshot.volume.user;
+            if !self.volumes.iter().any(is_origin) {
+                snapshot.origin.push_str(".deleted");
+            }
+        }
+    }
+
     /// Refuses a hand-back with a snapshot that GlusterFS could not use, or could overwrite.
     pub(super) fn check_snapshots_for_hand_back(&self) -> Result<(), Refusal> {
         for snapshot in self.snapshots.iter().filter(|snapshot| snapshot.is_undo_point()) {
@@ -287,7 +300,9 @@ impl Pool {
     pub fn check_restorable(&self, name: &str) -> Result<(&Snapshot, &Volume), Refusal> {
         let snapshot = self.snapshot(name)?;
         let origin = &snapshot.origin;
-        let volume = self.volume(origin).map_err(|_| Refusal(format!("Volume ({origin}) does not exist")))?;
+        let volume = self.volume(origin).map_err(|_| {
+            Refusal(format!("Volume ({origin}) does not exist. Activate the snapshot, and mount or clone it"))
+        })?;
         self.check_not_copied(volume.id)?;
         self.check_not_copied(snapshot.volume.id)?;
         if volume.state == VolumeState::Started {

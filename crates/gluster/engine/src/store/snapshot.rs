@@ -64,6 +64,11 @@ pub fn writable_copy(snapshot: &Snapshot) -> Volume {
     volume
 }
 
+/// The name that the snapshot's volume had when the snapshot was taken.
+pub fn former_name(snapshot: &Snapshot) -> &str {
+    snapshot.volume.preserved_field(PARENT).unwrap_or(&snapshot.origin)
+}
+
 /// The snapshot's volume with the id and the options that its volfiles are generated from.
 pub fn served_volume(snapshot: &Snapshot) -> Volume {
     let mut volume = Volume { id: snapshot.brick_mark(), quota: None, ..snapshot.volume.clone() };

@@ -14,7 +14,7 @@ pub fn client(volume: &Volume, trust: Trust, release: Release) -> String {
 
 /// Generates the volfile for mounts of a snapshot. Its translators keep the names that link files refer to.
 pub fn snapshot_client(snapshot: &Snapshot, trust: Trust, release: Release) -> String {
-    let volume = Volume { name: snapshot.origin.clone(), ..store::served_volume(snapshot) };
+    let volume = Volume { name: store::former_name(snapshot).to_owned(), ..store::served_volume(snapshot) };
     graph_with(&volume, trust, release, true).text()
 }
 

@@ -244,7 +244,7 @@ impl Adoption {
         let own = pool.findings().into_iter().chain(holding::server_findings(&self.local));
         let mut lines: Vec<String> = own.map(|finding| finding.setting.to_string()).collect();
         lines.extend(takeover::peer_problems(&self.local.settings));
-        lines.extend(takeover::outdated_definitions(&self.local, pool));
+        lines.extend(takeover::unfit_definitions(&self.local, pool));
         lines.extend(snapshots::reuse_problems(&self.local.settings, pool));
         for volume in &pool.volumes {
             let named = |finding: Finding| format!("volume {}: {}", volume.name, finding.setting);

@@ -108,8 +108,8 @@ impl Membership {
         if is_adopted && let problems @ [_, ..] = &takeover::peer_problems(&self.local.settings)[..] {
             return InvitationReply::Refused(Refusal(problems.join("\n")));
         }
-        if is_adopted && let outdated @ [_, ..] = &takeover::outdated_definitions(&self.local, &pool)[..] {
-            return InvitationReply::Refused(Refusal(outdated.join("\n")));
+        if is_adopted && let unfit @ [_, ..] = &takeover::unfit_definitions(&self.local, &pool)[..] {
+            return InvitationReply::Refused(Refusal(unfit.join("\n")));
         }
         if let Some(address) = from {
             self.client.record_address(invitation.from, address.to_canonical());

@@ -8,13 +8,14 @@ use anyhow::{Context, ensure};
 use gluster_api::quota::QuotaRecord;
 use gluster_api::snapshot::Snapshot;
 use gluster_api::{Brick, PEER_IN_CLUSTER, Refusal, Volume};
-use gluster_conf::options::OP_VERSION_11;
+use gluster_conf::options::{self, OP_VERSION_11, SHARD};
 use gluster_engine::pool::{Peer, Pool};
 use gluster_engine::store;
 use gluster_format::store::StoreFile;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
+use super::admission::ShardedFiles;
 use super::local_server::LocalServer;
 use super::settings::Settings;
 use super::store_files::{read, write_atomically};
@@ -75,16 +76,10 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     }
     let op_version = op_version(settings)?;
     let sessions = geo::read_sessions(settings, &volumes)?;
-    Ok(Some(Pool {
-        peers,
-        volumes,
-        options,
-        options_version,
-        op_version,
-        snapshots,
-        sessions,
-        ..Pool::default()
-    }))
+    let mut pool =
+        Pool { peers, volumes, options, options_version, op_version, snapshots, sessions, ..Pool::default() };
+    pool.disown_snapshots_of_deleted_volumes();
+    Ok(Some(pool))
 }
 
 fn files(directory: &Path) -> Vec<PathBuf> {
@@ -154,9 +149,22 @@ pub fn check_definition(volume: &Volume, brick: &Brick) -> Result<(), Refusal> {
     outline::check_definition(volume, brick, brick_path::volume_id_of(&brick.path).ok())
 }
 
-/// One line for each volume whose definition one of this server's bricks knows to be outdated.
-pub fn outdated_definitions(local: &LocalServer, pool: &Pool) -> Vec<String> {
-    let refusal = |volume| local.bricks(volume).find_map(|brick| check_definition(volume, brick).err());
+/// Refuses a volume without sharding whose local `brick` has shards. GlusterFS lets the option be turned off at any time.
+fn check_sharding(volume: &Volume, brick: &Brick) -> Result<(), Refusal> {
+    if options::is_on(&volume.options, SHARD) || !ShardedFiles::has_shards(Path::new(&brick.path)) {
+        return Ok(());
+    }
+    Refusal::new(format!(
+        "{brick} has shards, but {SHARD} is off, so large files would read short. Start GlusterFS's glusterd, and run \
+         'gluster volume set {} {SHARD} on'",
+        volume.name
+    ))
+}
+
+/// One line for each volume whose definition does not fit one of this server's bricks.
+pub fn unfit_definitions(local: &LocalServer, pool: &Pool) -> Vec<String> {
+    let check = |volume, brick| check_definition(volume, brick).and_then(|()| check_sharding(volume, brick));
+    let refusal = |volume| local.bricks(volume).find_map(|brick| check(volume, brick).err());
     pool.volumes.iter().filter_map(refusal).map(|refusal| refusal.0).collect()
 }
 

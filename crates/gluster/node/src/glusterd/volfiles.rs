@@ -10,6 +10,7 @@ use gluster_api::{Brick, Volume};
 use gluster_conf::findings::Component;
 use gluster_conf::options::Release;
 use gluster_engine::pool::Pool;
+use gluster_engine::store;
 use gluster_engine::volgen::{self, BrickContext, Trust};
 use gluster_format::volfile;
 use gluster_rpc::TlsConfig;
@@ -69,8 +70,8 @@ impl Volfiles {
             // GlusterFS's snapshot daemon names the snapshot's volume twice.
             let volume =
                 volume.split_once('/').filter(|(one, other)| one == other).map_or(volume, |(one, _)| one);
-            let is_meant =
-                [&snapshot.origin, &snapshot.volume.name].iter().any(|own| *own == mounted_volume(volume));
+            let names = [&snapshot.origin, store::former_name(snapshot), &snapshot.volume.name];
+            let is_meant = names.contains(&mounted_volume(volume));
             let trust = if is_local { Trust::Trusted } else { Trust::Untrusted };
             // Until the adoption, the snapshot's bricks have the rules of its time.
             let served = if self.consensus.is_member() {

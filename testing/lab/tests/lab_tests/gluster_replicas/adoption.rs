@@ -232,6 +232,54 @@ fn a_snapshot_whose_directory_has_become_a_brick_is_not_adopted() {
 }
 
 #[test]
+fn the_snapshot_of_a_deleted_volume_is_cloned_but_not_restored_into_its_successor() {
+    if !can_run("the_snapshot_of_a_deleted_volume_is_cloned_but_not_restored_into_its_successor") {
+        return;
+    }
+    let lab = servers("orphan", &["a"]);
+    lab.inside("a", "umount /bricks && mkfs.xfs -qf /dev/xvdb && mount /dev/xvdb /bricks");
+    lab.inside("a", "gluster volume create v a:/bricks/1 a:/bricks/2 && gluster volume start v");
+    lab.inside("a", "mkdir -p /v && mount -t glusterfs a:/v /v && echo kept > /v/f && umount /v");
+    gluster(&lab, "a", "snapshot create s v no-timestamp");
+    lab.inside("a", "cp -a /var/lib/glusterd/lockstep/snaps /root/snaps");
+    lab.inside("a", "cp -a /bricks/.lockstep-snapshots /bricks/saved");
+
+    // GlusterFS deletes a volume without seeing its snapshots.
+    for command in ["snapshot delete s", "volume stop v", "volume delete v", "volume create v a:/bricks/new"]
+    {
+        gluster(&lab, "a", command);
+    }
+    lab.wait_until(TIMEOUT, "a", "test -z \"$(ls -A /bricks/.lockstep-snapshots)\"");
+    lab.inside("a", &format!("{STOP_GLUSTERD}; cp -aT /bricks/saved /bricks/.lockstep-snapshots"));
+    lab.inside("a", "cd /var/lib/glusterd/lockstep && rm pool && cp -aT /root/snaps snaps");
+    lab.inside("a", START_GLUSTERD);
+    gluster(&lab, "a", "adopt");
+    assert!(gluster(&lab, "a", "snapshot list v").contains("No snapshots present"));
+    is_refused(&lab, "a", "snapshot restore s", "Volume (v.deleted) does not exist");
+    for command in ["snapshot activate s", "snapshot clone rescued s", "volume start rescued"] {
+        gluster(&lab, "a", command);
+    }
+    for source in ["snaps/s/v", "snaps/s/v.deleted", "rescued"] {
+        lab.inside("a", &format!("mount -t glusterfs a:/{source} /v && grep -x kept /v/f && umount /v"));
+    }
+}
+
+#[test]
+fn a_volume_that_has_lost_its_sharding_is_not_adopted() {
+    if !can_run("a_volume_that_has_lost_its_sharding_is_not_adopted") {
+        return;
+    }
+    let lab = servers("unsharded", &["a"]);
+    gluster(&lab, "a", "volume create v a:/bricks/v");
+    lab.inside("a", &format!("{STOP_GLUSTERD}; rm /var/lib/glusterd/lockstep/pool"));
+    lab.inside("a", "mkdir /bricks/v/.shard && touch /bricks/v/.shard/$(cat /proc/sys/kernel/random/uuid).1");
+    lab.inside("a", START_GLUSTERD);
+    is_refused(&lab, "a", "adopt", "gluster volume set v features.shard on");
+    lab.inside("a", "rm /bricks/v/.shard/*");
+    gluster(&lab, "a", "adopt");
+}
+
+#[test]
 fn a_server_gives_up_a_brick_of_its_own_definition_only_on_request() {
     if !can_run("a_server_gives_up_a_brick_of_its_own_definition_only_on_request") {
         return;

@@ -133,11 +133,14 @@ impl Survey<'_> {
     }
 
     fn in_shape_of_volume(&self) -> Option<Layout> {
-        if self.volume.subvolume_count() < self.snapshot.volume.subvolume_count() {
+        let source = &self.snapshot.volume;
+        if self.volume.subvolume_count() < source.subvolume_count()
+            || self.volume.geometry.disperse_counts() != source.geometry.disperse_counts()
+        {
             return None;
         }
         let mut layout = Layout::new(self.volume.geometry);
-        let mut old_sets = sets(&self.snapshot.volume);
+        let mut old_sets = sets(source);
         for slots in sets(self.volume) {
             // A set that is younger than the snapshot starts empty, as after `add-brick`.
             let old_set = old_sets.next().unwrap_or_default();

@@ -476,3 +476,17 @@ fn a_snapshot_whose_directory_a_volume_uses_is_found() {
     site.pool.volumes[0].bricks[1] = Brick { server: server(3), ..former };
     assert_eq!(site.pool.snapshots_in_use(), []);
 }
+
+#[test]
+fn a_new_volume_does_not_inherit_the_snapshots_of_its_name() {
+    let mut site = with_snapshot(Geometry::replicated(2), &[1, 2]);
+    site.restore("monday", &[]);
+    site.pool.disown_snapshots_of_deleted_volumes();
+    assert_eq!(site.pool.snapshots_of("v").count(), 1);
+    site.pool.volumes[0].user = "created again".into();
+    site.pool.disown_snapshots_of_deleted_volumes();
+    assert_eq!(site.pool.snapshots_of("v").count(), 0);
+    assert!(site.pool.check_restorable("before-restore-v-1").is_err());
+    // The link files on its bricks still name the subvolumes of `v`.
+    assert_eq!(store::former_name(&site.pool.snapshots[0]), "v");
+}

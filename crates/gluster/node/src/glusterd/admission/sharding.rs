@@ -25,6 +25,12 @@ pub enum ShardedFiles {
 }
 
 impl ShardedFiles {
+    /// Whether the brick at `root` has a block of a file besides its first. Unlike [`Self::find`], it reads one directory.
+    pub fn has_shards(root: &Path) -> bool {
+        let mut entries = std::fs::read_dir(root.join(SHARD_DIRECTORY)).into_iter().flatten().flatten();
+        entries.any(|entry| shard::base_of(entry.file_name().as_encoded_bytes()).is_some())
+    }
+
     /// Examines the brick at `root`, which may be running, until the time `until`.
     pub fn find(root: &Path, until: Instant) -> io::Result<Self> {
         let shards = root.join(SHARD_DIRECTORY);

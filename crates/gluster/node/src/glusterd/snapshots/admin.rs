@@ -220,11 +220,11 @@ impl SnapshotAdmin {
 
     /// Finds out which bricks of a snapshot can be copied, and what stands in for the others.
     fn plan_clone(&self, pool: &Pool, snapshot: &Snapshot) -> Result<Layout, Refusal> {
-        // Servers of protocol 0 cannot examine their bricks, which then all have to run.
-        if pool.protocol() == 0 {
+        // Servers of protocol 0 cannot examine their bricks, and a deleted volume has no place for stand-ins. All bricks
+        // then have to run.
+        let (1.., Ok(origin)) = (pool.protocol(), pool.volume(&snapshot.origin)) else {
             return Ok(Layout::of(&snapshot.volume));
-        }
-        let origin = pool.volume(&snapshot.origin)?;
+        };
         let layout = surveying::survey(&self.servers, pool, snapshot, origin).survey.layout_for_clone();
         layout.map_err(|why| Refusal(format!("{CLONE_WHEN_DOWN}\n{why}")))
     }
