@@ -1,6 +1,7 @@
 //! The top of the client's stack of layers: what a mount calls.
 
 mod entries;
+mod failures;
 mod lifecycle;
 mod locks;
 mod mirroring;
@@ -28,6 +29,7 @@ use crate::{
     DirEntry, DirStream, Errno, Graph, Handle, Health, Inode, ReadBytes, Resources, Result, SetAttributes,
     TranslatorState, Volume,
 };
+pub use failures::Failure;
 
 /// Setting this xattr on a directory removes it with everything below it.
 pub const REMOVE_TREE: &[u8] = b"glusterfs.dht.nuke";

@@ -26,7 +26,7 @@ mod write_behind;
 use gluster_sets::Result;
 
 pub use buffer_store::{BufferStore, Resources};
-pub use file_system::{FileSystem, REMOVE_TREE};
+pub use file_system::{Failure, FileSystem, REMOVE_TREE};
 pub use gluster_sets::{
     Allocation, Buffer, CachedDirEntry, CompoundPurpose, Errno, Graph, Handle, InFlightCall, Inode,
     LeaseCoverage, LogicalTime, Payload, Quorum, RawReply, ReadBytes, Session, Task, TranslatorState,

@@ -244,6 +244,12 @@ impl Volume {
         names.join(&b'/')
     }
 
+    /// The numbers of the bricks on which a cached inode was last seen. Empty for any other inode.
+    pub(crate) fn bricks_with(&self, gfid: Gfid) -> Vec<usize> {
+        let Some(inode) = self.inodes.find(&gfid) else { return Vec::new() };
+        holders_of(&self.subvolumes, &inode).iter().flat_map(Subvolume::brick_numbers).collect()
+    }
+
     fn empty_layout(&self) -> Layout {
         Layout { ranges: vec![None; self.subvolumes.len()], mds: None, hash: Arc::clone(&self.options.hash) }
     }

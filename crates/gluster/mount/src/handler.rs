@@ -6,6 +6,7 @@ mod cached_reads;
 mod closing;
 mod commands;
 mod credentials;
+mod failures;
 mod file_handles;
 mod files;
 mod gfid_access;
@@ -300,6 +301,9 @@ impl Handler {
             Some(directory) if outcome.is_err() => Ok(directory),
             _ => self.with_timeouts(&pending, &request, outcome),
         };
+        if let Err(errno) = outcome {
+            self.log_failure(&request, errno);
+        }
         // A recall and an upgrade must wait until the kernel has the reply.
         if let Some(sent) = self.answer(call, outcome) {
             let _ = sent.await;

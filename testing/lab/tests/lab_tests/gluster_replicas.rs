@@ -1,6 +1,7 @@
 //! Adding, replacing and removing bricks and servers must never discard the only current copy of a file.
 
 mod adoption;
+mod failed_requests;
 mod foreign_disks;
 mod leaving_disks;
 mod returning_servers;

@@ -108,7 +108,10 @@ impl Handler {
                 .copiers
                 .run_soon(read.bytes().len(), move || call.answer_bytes(&[IoSlice::new(read.bytes())])),
             Ok(read) => call.answer_bytes(&[IoSlice::new(read.bytes())]),
-            Err(errno) => call.answer(Err(errno)),
+            Err(errno) => {
+                self.log_failure(&call.request(), errno);
+                call.answer(Err(errno));
+            }
         }
     }
 
