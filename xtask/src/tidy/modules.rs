@@ -54,7 +54,7 @@ fn check_order(
     let root = tokens(root);
     let exports = exports(&root);
     for (line, name) in root_names(&tokens(content), own.len()) {
-        let module = exports.get(name).copied().filter(|_| rank(name).is_none()).unwrap_or(name);
+        let module = if rank(name).is_some() { name } else { exports.get(name).copied().unwrap_or(name) };
         if name == "*" || rank(module).is_some_and(|rank| rank > own_rank) {
             violations.push(format!(
                 "{path}:{line}: `{}` uses `{module}`, which is above it; move what they share down",

@@ -77,7 +77,7 @@ impl Delegations {
 
     /// The inodes that are pinned, if the brick with the transport number `brick` belongs to this subvolume.
     pub fn pinned_on(&self, brick: usize) -> Vec<Gfid> {
-        self.pinned.lock().iter().copied().filter(|_| self.numbers.contains(&brick)).collect()
+        if self.numbers.contains(&brick) { self.pinned.lock().iter().copied().collect() } else { Vec::new() }
     }
 
     pub fn end_write_delegation(&self, gfid: Gfid) {

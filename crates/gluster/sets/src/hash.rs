@@ -34,7 +34,8 @@ impl NameHash {
 
     pub fn of(&self, name: &[u8]) -> u32 {
         let group = self.patterns.iter().find_map(|pattern| Some(pattern.captures(name)?.get(1)?.as_bytes()));
-        of(group.or_else(|| final_name(name).filter(|_| !self.replaces_default)).unwrap_or(name))
+        let hashed = if self.replaces_default { group } else { group.or_else(|| final_name(name)) };
+        of(hashed.unwrap_or(name))
     }
 }
 

@@ -229,9 +229,10 @@ impl Dispute {
             return Err(Errno::NOTCONN);
         }
         let has_lost = |it: &&Candidate| Some(it.gfid) != winner;
-        let yielding = with(Verdict::Yield).chain(with(Verdict::Keep)).filter(has_lost).filter(|_| may_defer);
+        let yielding = with(Verdict::Yield).chain(with(Verdict::Keep)).filter(has_lost);
+        let prerequisites = yielding.filter_map(Candidate::prerequisite).cloned();
         Ok(Plan {
-            first: yielding.filter_map(Candidate::prerequisite).cloned().collect(),
+            first: if may_defer { prerequisites.collect() } else { Vec::new() },
             winner,
             discarded: with(Verdict::Discard).filter(has_lost).map(|it| it.gfid).collect(),
         })

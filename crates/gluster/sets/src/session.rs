@@ -149,7 +149,10 @@ impl Session {
         {
             return self.defer(caller, request, None).map(|()| replies::success(PrePost::default()));
         }
-        let footprint = request.footprint().filter(|_| now < self.valid_until)?;
+        if now >= self.valid_until {
+            return None;
+        }
+        let footprint = request.footprint()?;
         let gfid = footprint.inodes().next()?;
         match (footprint.effect, request) {
             (Effect::Inspects, _) => replies::from_cache(&mut self.cache, caller, request),

@@ -66,7 +66,10 @@ impl Runner {
 
     /// Scrubs all bricks. Index crawls must then repair every damaged copy.
     fn repair_damage(&mut self) {
-        for brick in (0..self.remaining_bricks()).filter(|_| self.shape.has_bitrot).collect::<Vec<usize>>() {
+        if !self.shape.has_bitrot {
+            return;
+        }
+        for brick in 0..self.remaining_bricks() {
             self.world.lock().scrub(brick);
             self.world.lock().restore_removed_files(brick);
             for round in 0.. {

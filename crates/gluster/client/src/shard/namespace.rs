@@ -51,7 +51,10 @@ impl Sharding {
         if inode.kind != FILE {
             return Some(attributes);
         }
-        match self.decode(&named.requested).ok().filter(|_| !named.is_leased)? {
+        if named.is_leased {
+            return None;
+        }
+        match self.decode(&named.requested).ok()? {
             Some(geometry) => Some(FileState::of(inode).attributes(attributes, &geometry)),
             None => Some(attributes),
         }

@@ -48,7 +48,7 @@ impl BlockOperation for BlockChange<'_> {
     type Output = PrePost;
 
     fn creation_lock(&self) -> Option<&FileLock<'_>> {
-        self.lock.filter(|_| self.creates)
+        if self.creates { self.lock } else { None }
     }
 
     async fn run(&self, volume: &Volume, caller: &Caller<'_>, target: DataTarget<'_>) -> Result<PrePost> {

@@ -77,7 +77,10 @@ impl Volume {
         }
         let name = &self.options.name;
         let paths = format!("(<DISTRIBUTE:{name}> {paths})");
-        let Some(layout) = inode.layout().filter(|_| inode.is_directory()) else { return paths };
+        if !inode.is_directory() {
+            return paths;
+        }
+        let Some(layout) = inode.layout() else { return paths };
         let mut ranges: Vec<(u32, u32, &str)> = (layout.ranges.iter().zip(&self.subvolumes))
             .map(|(range, set)| (range.unwrap_or_default(), set))
             .map(|(range, set)| (range.start, range.stop, set.name()))

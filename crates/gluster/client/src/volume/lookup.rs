@@ -261,7 +261,7 @@ impl Volume {
             found[at].as_ref().err().copied().filter(|errno| !matches!(*errno, Errno::NOENT | Errno::STALE))
         };
         if let Some((at, file)) = data_file_among(&found, None) {
-            let link = file.link_to.as_ref().filter(|_| is_phase_one(&file.attributes));
+            let link = if is_phase_one(&file.attributes) { file.link_to.as_ref() } else { None };
             let destination = link.and_then(|link| self.subvolume_named(link));
             destination.and_then(failure).map_or(Ok(()), Err)?;
             return Ok((self.register_inode(at, file), file.attributes.clone()));

@@ -163,7 +163,8 @@ impl Healer {
         let until = Instant::now() + pause;
         let mut schedule = self.schedule.lock();
         while !schedule.has_ended {
-            let Some(volume) = self.graph.volume().filter(|_| schedule.is_on) else {
+            let volume = if schedule.is_on { self.graph.volume() } else { None };
+            let Some(volume) = volume else {
                 self.triggered.wait(&mut schedule);
                 continue;
             };

@@ -278,7 +278,7 @@ impl Pool {
         let limit = Limits::of(&self.options, self.volume(volume).ok()).soft();
         let is_full = is_enabled(&self.options, AUTO_DELETE)
             && self.counted_snapshots_of(volume).count() as u64 >= limit;
-        self.counted_snapshots_of(volume).next().filter(|_| is_full)
+        if is_full { self.counted_snapshots_of(volume).next() } else { None }
     }
 
     /// As in GlusterFS, a new snapshot displaces at most one.

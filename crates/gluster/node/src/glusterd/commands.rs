@@ -69,7 +69,7 @@ impl Commands {
             self.consensus.refresh();
         }
         let opened = self.geo.opened_by(&request);
-        let intent = Intent::of(&request).filter(|_| self.consensus.is_member());
+        let intent = if self.consensus.is_member() { Intent::of(&request) } else { None };
         let before = self.local.pool();
         let invocation = Invocation { pid, loss: DataLoss::Refused };
         let mut response = self.execute(request, invocation).unwrap_or_else(|refusal| {
@@ -178,11 +178,8 @@ impl Commands {
                     .map(Response::Statistics);
             }
             Request::GetState { directory, file, has_detail } => {
-                let processes = pool
-                    .volumes
-                    .iter()
-                    .filter(|_| has_detail)
-                    .flat_map(|volume| self.queries.processes_of(volume, true));
+                let detailed = if has_detail { &pool.volumes[..] } else { &[] };
+                let processes = detailed.iter().flat_map(|volume| self.queries.processes_of(volume, true));
                 let activity =
                     Activity { sessions: self.geo.sessions(&pool), processes: processes.collect() };
                 let path = self.state_file.write(

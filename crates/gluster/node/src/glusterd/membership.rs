@@ -87,7 +87,7 @@ impl Membership {
         }
         let is_free = pool.peers.len() == 1 && pool.volumes.is_empty();
         // Adoption: both servers have the same GlusterFS store, and this one's names the inviter.
-        let inviter = pool.peer(invitation.from).filter(|_| !self.consensus.is_member());
+        let inviter = if self.consensus.is_member() { None } else { pool.peer(invitation.from) };
         let is_adopted = inviter.is_some() && invitation.volumes_digest == Some(volumes_digest(&pool));
         let is_returning = roster.is_some_and(|roster| match &roster.token {
             Some(token) => *token == self.secret.current().token() && self.may_rejoin(),

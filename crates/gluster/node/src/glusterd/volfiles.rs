@@ -47,7 +47,11 @@ impl Volfiles {
     pub fn client_volfile(&self, pool: &Pool, key: &str, is_local: bool) -> Option<String> {
         let key = key.trim_start_matches('/');
         if key == "gluster/quotad" {
-            return store_files::text(&self.local.settings.quota_daemon_volfile()).ok().filter(|_| is_local);
+            return if is_local {
+                store_files::text(&self.local.settings.quota_daemon_volfile()).ok()
+            } else {
+                None
+            };
         }
         if let Some(name) = key.strip_prefix("shd/") {
             let is_healed = |volume: &&Volume| volume.is_redundant() || volume.has_foreign_layout();

@@ -233,6 +233,10 @@ impl DisperseSet {
 
     /// Handles a brick's notice that another client wants a lock in `domain`.
     pub fn yield_lock(&self, gfid: &Gfid, domain: &[u8]) {
-        self.eager_lock(gfid).filter(|_| domain == self.name.as_bytes()).inspect(|lock| lock.end_soon());
+        if domain == self.name.as_bytes()
+            && let Some(lock) = self.eager_lock(gfid)
+        {
+            lock.end_soon();
+        }
     }
 }

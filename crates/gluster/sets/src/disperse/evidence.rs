@@ -164,7 +164,7 @@ impl DisperseSet {
                 let is_known =
                     |it: &Dentry| *it == disputed.entry || places.iter().any(|place| place.entry == *it);
                 let found = self.brick(brick).locate(gfid, |it| is_known(it) || is_parked(&it.1)).await;
-                let Some(entry) = found.filter(|_| places.len() < NAMES_MAX) else {
+                let (Some(entry), ..NAMES_MAX) = (found, places.len()) else {
                     places.push(Place::untraced());
                     break;
                 };

@@ -229,8 +229,8 @@ impl DisperseSet {
     async fn trim_keeping_times(&self, transaction: &Transaction) -> Result<()> {
         let is_cut = transaction.contents().has_long_fragment;
         transaction.trim().await?;
-        let fragments = transaction.found().fragments(transaction.good()).filter(|_| is_cut);
-        if let Some((_, shortest)) = fragments.min_by_key(|(_, it)| it.attributes.size) {
+        let fragments = transaction.found().fragments(transaction.good());
+        if is_cut && let Some((_, shortest)) = fragments.min_by_key(|(_, it)| it.attributes.size) {
             for brick in transaction.good().iter() {
                 transaction.copy_times(brick, &shortest.attributes).await?;
             }

@@ -35,7 +35,10 @@ impl Fetched {
     pub fn fragments(&self) -> Vec<(usize, &[u8])> {
         let whole = self.answers.iter().filter_map(|(brick, answer)| {
             let (reply, bytes): (ReadReply<'_>, &[u8]) = answer.ok()?.decode().ok()?;
-            Some((brick, bytes.get(..self.length).filter(|_| reply.size as usize == self.length)?))
+            if reply.size as usize != self.length {
+                return None;
+            }
+            Some((brick, bytes.get(..self.length)?))
         });
         whole.collect()
     }

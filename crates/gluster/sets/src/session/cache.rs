@@ -128,7 +128,10 @@ impl Cache {
     /// Returns `None` while this client has a change to the inode in flight. Other clients may see such a change
     /// before its reply arrives here.
     pub fn facts(&mut self, gfid: &Gfid) -> Option<Facts<'_>> {
-        let lease = self.leases.get(gfid).filter(|_| self.activity[gfid].changing == 0)?;
+        let lease = self.leases.get(gfid)?;
+        if self.activity[gfid].changing > 0 {
+            return None;
+        }
         self.packer.unpack(gfid, lease.facts.as_ref()?)
     }
 
@@ -140,7 +143,10 @@ impl Cache {
 
     /// `Some(None)` means that the name does not exist; `None` is a miss.
     pub fn name(&mut self, caller: &Caller<'_>, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
-        self.facts_for(caller, directory).filter(|_| is_plain_name(directory, name))?;
+        self.facts_for(caller, directory)?;
+        if !is_plain_name(directory, name) {
+            return None;
+        }
         self.names(directory)?.get(name)
     }
 
@@ -150,7 +156,10 @@ impl Cache {
 
     /// Like [`Self::name`], but also while other names are being changed, and without regard to permissions.
     pub fn steady_name(&self, directory: &Gfid, name: &[u8]) -> Option<Option<Gfid>> {
-        self.names(directory)?.get(name).filter(|_| !self.name_changes.contains(directory, name))
+        if self.name_changes.contains(directory, name) {
+            return None;
+        }
+        self.names(directory)?.get(name)
     }
 
     /// Whether any cached inode may be gone before the next call reaches the brick.
@@ -172,7 +181,10 @@ impl Cache {
         self.facts_for(caller, directory)?;
         let Self { leases, packer, activity, .. } = self;
         let listed = |(name, gfid): (&[u8], Gfid)| {
-            let lease = leases.peek(&gfid).filter(|_| activity[&gfid].changing == 0)?;
+            let lease = leases.peek(&gfid)?;
+            if activity[&gfid].changing > 0 {
+                return None;
+            }
             let facts = packer.unpack(&gfid, lease.facts.as_ref()?)?;
             let has_link = facts.xattrs.contains(LINK);
             Some(CachedDirEntry { name: name.to_vec(), has_link, attributes: facts.attributes })
@@ -182,7 +194,7 @@ impl Cache {
 
     /// Where the prefetch of a directory continues. `None` if it is complete, or would evict its own first entries.
     fn next_offset(&self, names: &Names) -> Option<u64> {
-        names.next_offset().filter(|_| self.can_hold(names))
+        if self.can_hold(names) { names.next_offset() } else { None }
     }
 
     fn can_hold(&self, names: &Names) -> bool {
@@ -341,8 +353,12 @@ impl Cache {
             self.leases.put(*gfid, Lease::default());
             self.bytes += LEASE_BYTES;
         }
-        let facts = grant.facts.as_ref().filter(|_| is_steady && self.activity[gfid].is_quiet_since(sent));
-        let facts = facts.map(|facts| self.packer.pack(gfid, facts.clone()));
+        let facts = match &grant.facts {
+            Some(facts) if is_steady && self.activity[gfid].is_quiet_since(sent) => {
+                Some(self.packer.pack(gfid, facts.clone()))
+            }
+            _ => None,
+        };
         self.edit(gfid, |lease| {
             lease.is_delegated |= grant.is_delegated;
             lease.facts = facts.or(lease.facts.take());

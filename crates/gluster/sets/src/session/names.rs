@@ -33,8 +33,10 @@ pub(super) struct Names {
 impl Names {
     /// Resolves a name. `Some(None)` means that the name is known not to exist; `None` is a cache miss.
     pub fn get(&self, name: &[u8]) -> Option<Option<Gfid>> {
-        let found = self.known.get(name).copied().or(self.is_complete.then_some(None));
-        found.filter(|_| !self.unflushed.contains(name))
+        if self.unflushed.contains(name) {
+            return None;
+        }
+        self.known.get(name).copied().or(self.is_complete.then_some(None))
     }
 
     pub fn mark_unflushed(&mut self, name: &[u8]) {

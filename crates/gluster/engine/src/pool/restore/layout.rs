@@ -166,12 +166,11 @@ impl Survey<'_> {
         };
         layout.objections.extend(self.describe_fault(copy));
         let is_broken = matches!(self.conditions[copy], BrickCondition::Lost(_) | BrickCondition::Damaged(_));
-        match self.empty_brick(slot).filter(|_| is_broken) {
-            Some(stand_in) => layout.add_empty(stand_in),
-            None => {
-                let host = self.volume.bricks[slot].host.clone();
-                layout.bricks.push(Brick { host, ..self.snapshot.volume.bricks[copy].clone() });
-            }
+        if is_broken && let Some(stand_in) = self.empty_brick(slot) {
+            layout.add_empty(stand_in);
+        } else {
+            let host = self.volume.bricks[slot].host.clone();
+            layout.bricks.push(Brick { host, ..self.snapshot.volume.bricks[copy].clone() });
         }
         Some(())
     }

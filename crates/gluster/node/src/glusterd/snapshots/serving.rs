@@ -156,7 +156,10 @@ impl SnapshotServing {
             }
             self.stop(snapshot);
             let deactivation = Change::Snapshot(SnapshotChange::Deactivate { name: snapshot.name.clone() });
-            for brick in self.local.bricks(&snapshot.volume).filter(|_| changes.contains(&deactivation)) {
+            if !changes.contains(&deactivation) {
+                continue;
+            }
+            for brick in self.local.bricks(&snapshot.volume) {
                 if let Err(error) = lvm::unmount(brick) {
                     tracing::info!("snapshot {}: {error:#}", snapshot.name);
                 }

@@ -256,8 +256,10 @@ impl HealJob<'_> {
         };
         let request = |member: usize| {
             let mut dirty = [0; 3];
-            for &counter in counters.iter().filter(|_| !self.is_partial() && !failed.contains(member)) {
-                dirty[counter as usize] = copies[member].dirty[counter as usize].wrapping_neg();
+            if !self.is_partial() && !failed.contains(member) {
+                for &counter in counters {
+                    dirty[counter as usize] = copies[member].dirty[counter as usize].wrapping_neg();
+                }
             }
             let mut values = Dict::from_iter([(DIRTY.as_bytes().to_vec(), changelog_value(dirty))]);
             for (replica, brick) in self.set.bricks.iter().enumerate() {

@@ -69,7 +69,7 @@ impl MetadataHeal<'_> {
             }
             // The bricks blame each other but agree, except perhaps on a directory's timestamps.
             let newest = (0..copies.len()).max_by_key(|replica| copies[*replica].mtime());
-            return BrickSet::one(newest.filter(|_| copies[0].kind() == DIRECTORY).unwrap_or(0));
+            return BrickSet::one(if copies[0].kind() == DIRECTORY { newest.unwrap_or(0) } else { 0 });
         };
         match direction.sources.iter().find(|replica| direction.witness[*replica] != 0) {
             Some(witness) => BrickSet::one(witness),

@@ -93,7 +93,7 @@ fn is_placeholder(seen: &[BrickCopy], place: usize) -> bool {
 }
 
 fn only(members: BrickSet) -> Option<usize> {
-    members.iter().next().filter(|_| members.len() == 1)
+    if members.len() == 1 { members.iter().next() } else { None }
 }
 
 impl FavoriteChild {

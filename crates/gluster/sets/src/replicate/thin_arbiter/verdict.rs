@@ -111,7 +111,11 @@ impl VerdictCache {
         let expiry = verdict.transport.sleep(LIFETIME);
         verdict.transport.spawn(Box::pin(async move {
             let _ = expiry.await;
-            cache.upgrade().filter(|_| kept.strong_count() > 0).inspect(|cache| cache.recall());
+            if kept.strong_count() > 0
+                && let Some(cache) = cache.upgrade()
+            {
+                cache.recall();
+            }
         }));
     }
 

@@ -92,10 +92,9 @@ impl Model {
         let is_kept = plan.winner == Some(INODE);
         if is_kept {
             self.parked = BrickSet::NONE;
-            self.names
-                .iter_mut()
-                .filter(|_| self.kind == DIRECTORY)
-                .for_each(|it| it.holders = BrickSet::NONE);
+            if self.kind == DIRECTORY {
+                self.names.iter_mut().for_each(|it| it.holders = BrickSet::NONE);
+            }
         } else if self.kind == DIRECTORY || !plan.discarded.contains(&INODE) {
             self.parked = self.parked.union(self.names[at].holders);
         }
