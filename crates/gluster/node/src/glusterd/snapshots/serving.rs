@@ -60,9 +60,10 @@ pub fn reuse_problems(settings: &Settings, pool: &Pool) -> Vec<String> {
 
 /// Reads the snapshot that is stored in `directory`.
 pub fn read_stored(directory: &Path) -> anyhow::Result<Snapshot> {
-    let volume = subdirectories(directory).find(|path| path.join("info").exists());
-    let volume =
-        takeover::read_volume(&volume.with_context(|| format!("{} has no volume", directory.display()))?)?;
+    let volume_directory = subdirectories(directory).find(|path| path.join("info").exists()).with_context(|| {
+        format!("{} has no volume: copy that directory from another server, or move it away if none has the snapshot", directory.display())
+    })?;
+    let volume = takeover::read_volume(&volume_directory)?;
     let name = directory.file_name().unwrap_or_default().to_string_lossy();
     Ok(store::read_snapshot(&name, &store_files::read(&directory.join("info"))?, volume)?)
 }
