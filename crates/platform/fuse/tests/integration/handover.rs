@@ -10,7 +10,7 @@ use std::task::Poll;
 use std::thread::JoinHandle;
 
 use fuse::abi::{InitFlags, opcode};
-use fuse::{Answer, Call, Errno, InitOptions, Operation, Server, Session};
+use fuse::{Answer, Call, Errno, InitOptions, Negotiated, Operation, Server, Session};
 use kernel::{attach, can_mount};
 use rustix::event::{PollFd, PollFlags, Timespec};
 
@@ -144,4 +144,12 @@ fn a_session_is_not_resumed_without_its_stored_requests() {
     let resumed = Server::resume(copies(first.descriptors()), first.negotiated());
     fuse::detach(directory.path()).unwrap();
     assert_eq!(resumed.err().map(|error| error.kind()), Some(std::io::ErrorKind::InvalidInput));
+}
+
+#[test]
+fn a_session_that_uses_io_uring_is_not_resumed() {
+    let negotiated = Negotiated { minor: 42, flags: InitFlags::OVER_IO_URING, max_write_bytes: 1 << 20 };
+    let error = Server::resume(Vec::new(), negotiated).err().unwrap();
+    assert_eq!(error.kind(), std::io::ErrorKind::Unsupported);
+    assert!(error.to_string().contains("mount it again"), "{error}");
 }
