@@ -71,10 +71,13 @@ impl Outline {
         serde_json::from_reader(reader).ok()
     }
 
+    fn paths(&self) -> impl Iterator<Item = &str> {
+        self.bricks.iter().filter_map(|brick| Some(&brick[brick.find(":/")? + 1..]))
+    }
+
     /// The outlines in those directories of this server that have the path of one of the bricks, if they are of this volume.
     fn local_outlines(&self) -> impl Iterator<Item = Self> {
-        let paths = self.bricks.iter().filter_map(|brick| Some(&brick[brick.find(":/")? + 1..]));
-        paths.filter_map(Self::read).filter(|other| other.volume_id == self.volume_id)
+        self.paths().filter_map(Self::read).filter(|other| other.volume_id == self.volume_id)
     }
 
     /// Follows the bricks from one outline to the next, because they may have left the volume in turn.
@@ -98,6 +101,17 @@ impl Outline {
     }
 }
 
+/// Whether the directory of `brick` has seen a later definition of the same volume, which reads the bricks in another way.
+pub fn has_outlived(volume: &Volume, brick: &Brick) -> bool {
+    Outline::read(&brick.path)
+        .is_some_and(|stored| stored.is_later_than(volume) && !stored.agrees_with(&Outline::of(volume)))
+}
+
+/// Whether a directory has served as a brick of a volume, and has not been told that it has left.
+pub fn is_still_brick(directory: &str) -> bool {
+    Outline::read(directory).is_some_and(|stored| stored.paths().any(|path| path == directory))
+}
+
 /// Refuses a stored definition of a volume that the directory of one of its local bricks knows to be outdated.
 /// `owner` is the volume id with which that directory is marked.
 pub fn check_definition(volume: &Volume, brick: &Brick, owner: Option<Uuid>) -> Result<(), Refusal> {
@@ -105,7 +119,7 @@ pub fn check_definition(volume: &Volume, brick: &Brick, owner: Option<Uuid>) -> 
     let Some(stored) = Outline::read(&brick.path) else { return Ok(()) };
     let is_same_volume = stored.volume_id == defined.volume_id;
     let is_outdated = if is_same_volume {
-        stored.version > defined.version && !stored.agrees_with(&defined)
+        has_outlived(volume, brick)
     } else {
         // The volume has been deleted, and another one made of its directory.
         owner == Some(stored.volume_id) && stored.bricks.contains(&brick.to_string())
@@ -122,8 +136,8 @@ pub fn check_definition(volume: &Volume, brick: &Brick, owner: Option<Uuid>) -> 
     Refusal::new(format!(
         "the definition of volume {name} is outdated: {brick} has seen a later one, with {later}. If the other servers have a \
          later one, run 'gluster volume sync' with one of them. Otherwise restore a later backup. If there is none, move \
-         vols/{name} out of glusterd's working directory on all servers, restart glusterd, and create the volume again from \
-         its latest bricks. Read {INTERNAL_DIR}/{FILE_NAME} in each first: the file with the highest version lists the latest",
+         vols/{name} out of glusterd's working directory on all servers, restart glusterd, adopt the pool, and create the volume \
+         again, with its options, from its latest bricks. Read {INTERNAL_DIR}/{FILE_NAME} in each first: the file with the highest version lists the latest",
         name = volume.name
     ))
 }
@@ -151,6 +165,7 @@ mod tests {
         store("third", &outline(1, 7, "fourth"));
         store("fourth", &outline(1, 7, "fourth"));
         assert_eq!(outline(1, 3, "second").latest(), outline(1, 7, "fourth"));
+        assert!(is_still_brick(&path("fourth")) && !is_still_brick(&path("third")));
         // Another volume may have been made of a directory.
         store("fourth", &outline(2, 9, "fifth"));
         assert_eq!(outline(1, 3, "second").latest(), outline(1, 7, "fourth"));

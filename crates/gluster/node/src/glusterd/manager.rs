@@ -108,18 +108,23 @@ fn fetch_logs(
     parallel::map(servers.into_iter().map(routes_to), fetch).into_iter().flatten().collect()
 }
 
-/// Whether a log still holds this server's configuration. If GlusterFS has changed the store, a copy of the log is kept.
-fn is_authoritative(settings: &Settings, storage: &RaftStorage) -> anyhow::Result<bool> {
+/// Whether a log still holds this server's configuration. If the store or a brick has a later one, a copy of the log is kept.
+fn is_authoritative(settings: &Settings, storage: &RaftStorage, id: Uuid) -> anyhow::Result<bool> {
     if !storage.is_member() || storage.is_handed_back() {
         return Ok(false);
     }
-    let Some(volume) = takeover::changed_volume(settings, &storage.highest_versions()) else {
+    if let Some(volume) = takeover::changed_volume(settings, &storage.highest_versions()) {
+        tracing::warn!("volume {volume} was changed outside Lockstep, so the pool is not adopted any more");
+    } else if let Some(volume) = takeover::outlived_volume(storage.latest_pool(), id) {
+        tracing::warn!(
+            "the pool's log is older than a brick of volume {volume}, so this server is not adopted any more"
+        );
+    } else {
         return Ok(true);
-    };
+    }
     let path = raft_log_path(settings);
     let copy = path.with_extension("superseded");
     std::fs::copy(&path, &copy).with_context(|| copy.display().to_string())?;
-    tracing::warn!("volume {volume} was changed outside Lockstep, so the pool is not adopted any more");
     Ok(false)
 }
 
@@ -137,7 +142,7 @@ fn load_pool(
     let storage = RaftStorage::read(&path, id).with_context(|| path.display().to_string())?;
     let secret = Secret::read(&secret_path(settings)).with_context(|| "cannot read the pool's secret")?;
     let (storage, secret) = match (storage, secret) {
-        (Some(storage), Some(secret)) if is_authoritative(settings, &storage)? => {
+        (Some(storage), Some(secret)) if is_authoritative(settings, &storage, id)? => {
             if force_new_pool {
                 let copies = fetch_logs(settings, host, id, &secret, storage.other_servers());
                 let successor = succession.successor_of(storage.pool()).map(|it| it.refounding);

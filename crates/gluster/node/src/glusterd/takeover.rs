@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use gluster_api::quota::QuotaRecord;
@@ -13,6 +14,7 @@ use gluster_engine::pool::{Peer, Pool};
 use gluster_engine::store;
 use gluster_format::store::StoreFile;
 use sha2::{Digest as _, Sha256};
+use threads::mpsc::channel;
 use uuid::Uuid;
 
 use super::admission::ShardedFiles;
@@ -21,6 +23,9 @@ use super::settings::Settings;
 use super::store_files::{read, write_atomically};
 use super::{brick_path, geo, raft_log_path, random, snapshots};
 use crate::outline;
+
+/// How long a starting `glusterd` waits for its bricks' disks, any of which may hang.
+const OUTLINE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reads this server's UUID (`MYUUID`) from `glusterd.info`, or creates one.
 pub fn identity(settings: &Settings) -> anyhow::Result<Uuid> {
@@ -71,7 +76,7 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     let path = settings.directory.join("options");
     let file = if path.exists() { read(&path)? } else { StoreFile::default() };
     let (options, options_version) = store::read_options(&file);
-    if volumes.is_empty() && !has_peers && options.is_empty() {
+    if volumes.is_empty() && snapshots.is_empty() && !has_peers && options.is_empty() {
         return Ok(None);
     }
     let op_version = op_version(settings)?;
@@ -142,6 +147,19 @@ pub fn peer_problems(settings: &Settings) -> Vec<String> {
         }
     };
     peer_files(settings).into_iter().filter_map(problem).collect()
+}
+
+/// The name of a volume whose brick on `server` has seen a later definition than `pool` has. The pool's log has then
+/// been replaced by an older copy.
+pub fn outlived_volume(pool: Pool, server: Uuid) -> Option<String> {
+    let (found, answer) = channel();
+    threads::spawn(move || {
+        let is_outlived = |volume: &&Volume| {
+            volume.bricks.iter().any(|brick| brick.server == server && outline::has_outlived(volume, brick))
+        };
+        drop(found.send(pool.volumes.iter().find(is_outlived).map(|volume| volume.name.clone())));
+    });
+    answer.recv_timeout(OUTLINE_TIMEOUT).ok().flatten()
 }
 
 /// Refuses a stored volume that the directory of its local `brick` knows to be outdated.

@@ -265,6 +265,44 @@ fn the_snapshot_of_a_deleted_volume_is_cloned_but_not_restored_into_its_successo
 }
 
 #[test]
+fn a_plain_copy_from_before_a_restore_neither_hides_nor_removes_the_latest_bricks() {
+    if !can_run("a_plain_copy_from_before_a_restore_neither_hides_nor_removes_the_latest_bricks") {
+        return;
+    }
+    let lab = servers("plain-copy", &["a"]);
+    lab.inside("a", "umount /bricks && mkfs.xfs -qf /dev/xvdb && mount /dev/xvdb /bricks");
+    for command in ["volume create v a:/bricks/v", "volume start v", "snapshot create s v no-timestamp"] {
+        gluster(&lab, "a", command);
+    }
+    lab.wait_until(
+        TIMEOUT,
+        "a",
+        "ls /var/lib/glusterd/lockstep/snaps/s/info /var/lib/glusterd/lockstep/snaps/s/*/info",
+    );
+    lab.inside("a", "cp -a /var/lib/glusterd /root/copy");
+    for command in ["volume stop v", "snapshot restore s", "volume start v"] {
+        gluster(&lab, "a", command);
+    }
+    lab.inside("a", "mount -t glusterfs a:/v /v && echo kept > /v/latest && umount /v");
+    gluster(&lab, "a", "volume stop v");
+    lab.inside(
+        "a",
+        &format!("{STOP_GLUSTERD}; rm -r /var/lib/glusterd && cp -a /root/copy /var/lib/glusterd"),
+    );
+    lab.inside("a", START_GLUSTERD);
+    is_refused(&lab, "a", "adopt", "has seen a later one, with the bricks a:/bricks/.lockstep-snapshots/");
+    lab.inside("a", "! pgrep -f '[g]lusterfsd'");
+
+    lab.inside("a", &format!("{STOP_GLUSTERD}; mv /var/lib/glusterd/vols/v /root; {START_GLUSTERD}"));
+    gluster(&lab, "a", "adopt");
+    gluster(&lab, "a", "snapshot delete s");
+    lab.wait_until(TIMEOUT, "a", "grep 'is kept, because' /var/log/glusterfs/glusterd.log");
+    gluster(&lab, "a", "volume create v a:$(echo /bricks/.lockstep-snapshots/*_0) force");
+    gluster(&lab, "a", "volume start v");
+    lab.inside("a", "mount -t glusterfs a:/v /v && grep -x kept /v/latest");
+}
+
+#[test]
 fn a_volume_that_has_lost_its_sharding_is_not_adopted() {
     if !can_run("a_volume_that_has_lost_its_sharding_is_not_adopted") {
         return;

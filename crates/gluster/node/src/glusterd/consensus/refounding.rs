@@ -17,7 +17,7 @@ const TERM_GAP: u64 = 1 << 20;
 
 impl RaftStorage {
     /// The configuration with the entries that are not known to be committed, because a lost majority may have done that.
-    fn latest_pool(&self) -> Pool {
+    pub fn latest_pool(&self) -> Pool {
         let mut pool = Pool::clone(self.pool());
         for proposal in self.unapplied_entries().filter_map(Proposal::decode) {
             let _ = pool.apply(&proposal.change);

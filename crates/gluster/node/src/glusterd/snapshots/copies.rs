@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::{lvm, reflinks};
 use crate::glusterd::replicas::changelog_key;
 use crate::glusterd::{brick_path, disks};
+use crate::outline;
 
 /// The free space without which an empty brick may fail to start.
 const EMPTY_BRICK_BYTES: u64 = 4 << 20;
@@ -76,6 +77,13 @@ pub fn place_beside(volume: &Volume, brick: &Brick, name: &str) -> Option<String
 pub fn remove(brick: &Brick) -> anyhow::Result<()> {
     match &brick.logical_volume {
         Some(copy) => lvm::remove(brick, copy),
+        // A configuration from before a restore takes the volume's current bricks for the snapshot.
+        None if brick.is_reflink_copy() && outline::is_still_brick(&brick.path) => {
+            tracing::warn!(
+                "{brick} is kept, because it has served as a volume's brick since the snapshot was taken"
+            );
+            Ok(())
+        }
         None if brick.is_reflink_copy() => {
             reflinks::remove(Path::new(&brick.path)).with_context(|| brick.path.clone())
         }
