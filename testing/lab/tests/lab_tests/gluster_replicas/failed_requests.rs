@@ -22,6 +22,6 @@ fn a_failed_request_is_logged_with_its_path() {
     lab.inside("a", "! grep absent /var/log/glusterfs/v.log");
 
     gluster(&lab, "a", "volume set v features.read-only on");
-    lab.wait_until(TIMEOUT, "a", "! mktemp -d /v/d/newXXXXXX");
+    lab.wait_until(TIMEOUT, "a", "! mkdir /v/d/new-$(date +%s%N)");
     await_line("mkdir", "/d/new", "EROFS");
 }
