@@ -372,10 +372,13 @@ impl RaftDriver {
             Event::Message(message)
                 if message.get_msg_type() == MessageType::MsgPropose
                     && message.entries.iter().any(|entry| self.is_overtaken(entry)) => {}
-            // The leader assumes entries that this server has lost with its log. The library would panic.
+            // The leader assumes entries that this server has lost. The library would panic.
             Event::Message(message)
                 if message.get_msg_type() == MessageType::MsgHeartbeat
-                    && message.commit > self.node.raft.raft_log.last_index() => {}
+                    && message.commit > self.node.raft.raft_log.last_index() =>
+            {
+                self.request_lost_entries(&message);
+            }
             Event::Message(message) => {
                 let from = message.from;
                 if let Err(error) = self.node.step(*message) {

@@ -392,6 +392,24 @@ fn a_heartbeat_for_a_lost_log_is_dropped() {
     assert_eq!(world.members[2].as_ref().expect("the server is running").node.raft.raft_log.committed, 0);
 }
 
+#[test]
+fn a_follower_that_starts_from_an_old_copy_of_its_log_catches_up() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut world = World::new(1, directory.path());
+    world.tick();
+    let copy = RaftStorage::read(&world.path(2), id(2)).expect("intact").expect("a log");
+    let result = world.propose(0, Change::NamePeer { peer: id(0), name: "later".into() });
+    assert_eq!(world.await_result(&result), Ok(()));
+    world.tick();
+    assert!(world.pool(2).peer_named("later").is_some());
+
+    world.start(2, copy);
+    (0..10).for_each(|_| world.tick());
+    assert!(world.pool(2).peer_named("later").is_some());
+    let result = world.propose(2, Change::NamePeer { peer: id(0), name: "latest".into() });
+    assert_eq!(world.await_result(&result), Ok(()));
+}
+
 /// A decoder that recursed into unknown groups without a limit would overflow the stack.
 #[test]
 fn nested_groups_are_refused() {

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use gluster_api::Refusal;
 use gluster_engine::pool::Peer;
+use raft::eraftpb::{Message, MessageType};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -48,6 +49,30 @@ impl RaftDriver {
             voters: voters.cloned().collect(),
             log: storage.compacted(),
         }
+    }
+
+    /// Answers a heartbeat that commits beyond the end of this server's log, which is then an old copy. A leader never
+    /// resends entries that were acknowledged, so this asks it for a snapshot.
+    ///
+    /// A server without a log does not ask, because it has to be [recovered](RaftStorage::recovered).
+    pub(super) fn request_lost_entries(&mut self, heartbeat: &Message) {
+        if !self.node.store().is_member() || heartbeat.term < self.node.raft.term {
+            return;
+        }
+        tracing::info!(
+            "this server's log is an old copy, so it asks the leader for the pool's configuration"
+        );
+        // The library's own request names the end of this log, and the leader would take that for a delayed message.
+        self.node.raft.msgs.push(Message {
+            msg_type: MessageType::MsgAppendResponse.into(),
+            from: heartbeat.to,
+            to: heartbeat.from,
+            term: heartbeat.term,
+            index: heartbeat.commit,
+            reject: true,
+            request_snapshot: heartbeat.commit,
+            ..Message::default()
+        });
     }
 }
 
