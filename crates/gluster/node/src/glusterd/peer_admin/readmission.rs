@@ -8,8 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use gluster_api::{Refusal, Volume, outcome};
 use gluster_engine::pool::Peer;
+use threads::Instant;
 
-use super::PeerAdmin;
+use super::{JOIN_POLL, JOIN_TIMEOUT, PeerAdmin};
 use crate::glusterd::peers::{
     self, Invitation, InvitationReply, PeerReply, PeerRequest, RejoinReply, RejoinRequest, Roster, Secret,
 };
@@ -170,13 +171,38 @@ impl PeerAdmin {
         }
     }
 
+    /// Asks `host` to take this server back. The daemon asks by itself too, and either request may be the one that succeeds.
+    fn rejoin(&self, host: &str, loss: DataLoss) -> Result<(), Refusal> {
+        let was_member = self.consensus.is_member();
+        let has_joined = || !was_member && self.consensus.is_member();
+        match self.membership.request_rejoin(host, loss) {
+            Ok(true) => self.await_own_log(host),
+            Err(refusal) if !has_joined() => Err(refusal),
+            Ok(false) | Err(_) => Ok(()),
+        }
+    }
+
+    /// A server that the pool admits anew gets its log from the leader after the admission.
+    fn await_own_log(&self, host: &str) -> Result<(), Refusal> {
+        let until = Instant::now() + JOIN_TIMEOUT;
+        while !self.consensus.is_member() {
+            if Instant::now() >= until {
+                let reason =
+                    format!("{host} has taken this server back, but the configuration has not arrived");
+                return Err(outcome::unknown(reason, "Repeat the command to find out"));
+            }
+            threads::sleep(JOIN_POLL);
+        }
+        Ok(())
+    }
+
     /// Handles `volume sync`. Raft keeps members of the pool up to date, so on a member this only rewrites
     /// the store files.
     pub fn sync(&self, host: &str, volume: Option<&str>, loss: DataLoss) -> Result<(), Refusal> {
         if resolve::peer_id(&self.local.pool(), self.local.id, host) == Ok(self.local.id) {
             return Refusal::new("sync from localhost not allowed");
         }
-        self.membership.request_rejoin(host, loss)?;
+        self.rejoin(host, loss)?;
         let pool = self.local.pool();
         let peer = resolve::peer_id(&pool, self.local.id, host).ok().and_then(|id| pool.peer(id));
         let peer = peer.ok_or_else(|| Refusal(format!("{host}, is not a friend")))?;
