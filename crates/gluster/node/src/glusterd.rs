@@ -22,6 +22,7 @@ mod configuration;
 mod confirmation;
 mod consensus;
 mod daemon;
+mod definition_watch;
 mod detached;
 mod disks;
 mod expected_mounts;

@@ -290,6 +290,10 @@ codes! {
     VOLUME_UNMONITORED: Unknown "volume-unmonitored"
         "Some of the volume's daemons run here, but only glusterd knows about all of its bricks."
         "Get glusterd running; see `systemctl status glusterd`.";
+    VOLUME_OUTDATED: Critical "volume-outdated"
+        "A brick has seen a later definition of its volume than this server has, as after the restore of an old \
+         backup. The server does not start that brick, and the pool cannot be adopted."
+        "Follow the reason, and see 'Restoring all nodes' in the manual's page on backups.";
     VOLUME_BRICK_DOWN: Warning "volume-brick-down"
         "A brick's process is not running, or its server does not answer."
         "Check its server, its disk and its log, then run `gluster volume start {name} force`.";

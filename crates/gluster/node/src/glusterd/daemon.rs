@@ -54,6 +54,7 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     spawn(own, "original-bricks", &jobs.original_bricks, |job, last| job.count(last))?;
     spawn(own, "snapshot-schedule", &jobs.snapshots, |job, failed| job.follow_schedules(failed))?;
     spawn(own, "snapshot-watch", &jobs.snapshot_watch, |job, ()| job.examine())?;
+    spawn(own, "definition-watch", &jobs.definition_watch, |job, ()| job.examine())?;
     spawn(own, "geo-sessions", &jobs.geo, |job, supervision| job.supervise(supervision))?;
     threads::spawn_named("geo-relays", move || jobs.relays.serve())?;
     let _registration = observe::serve(observe::Program::Glusterd, "", move || jobs.reporter.report());

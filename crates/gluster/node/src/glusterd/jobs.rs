@@ -12,6 +12,7 @@ use super::brick_supervisor::BrickSupervisor;
 use super::commands::Commands;
 use super::confirmation::Confirmation;
 use super::consensus::{Committed, Consensus, Envelope, RaftHost};
+use super::definition_watch::DefinitionWatch;
 use super::geo::{GeoAdmin, GeoParticipant, GeoSupervisor, Relays};
 use super::healing::Healing;
 use super::identity::IdentityReset;
@@ -75,6 +76,7 @@ pub struct Jobs {
     pub provisional: Arc<Provisional>,
     pub snapshots: Arc<Housekeeping>,
     pub snapshot_watch: Arc<SnapshotWatch>,
+    pub definition_watch: Arc<DefinitionWatch>,
     pub geo: Arc<GeoSupervisor>,
     pub relays: Arc<Relays>,
     pub identity: Arc<IdentityReset>,
@@ -123,6 +125,7 @@ impl Jobs {
         });
         let reconciler = own.reconciler(standing.clone());
         let snapshot_watch = Arc::new(SnapshotWatch::new(own.local.clone()));
+        let definition_watch = Arc::new(DefinitionWatch::new(own.local.clone(), own.consensus.clone()));
         let original_bricks = Arc::new(OriginalBricks::new(own.local.clone(), own.processes.clone()));
         let reporter = Reporter {
             local: own.local.clone(),
@@ -131,6 +134,7 @@ impl Jobs {
             rebalance: own.rebalance.clone(),
             self_heal: own.self_heal.clone(),
             snapshots: snapshot_watch.clone(),
+            definitions: definition_watch.clone(),
             geo: own.geo.clone(),
             original_bricks: original_bricks.clone(),
         };
@@ -186,6 +190,7 @@ impl Jobs {
             provisional,
             snapshots,
             snapshot_watch,
+            definition_watch,
             geo,
             relays,
             identity,

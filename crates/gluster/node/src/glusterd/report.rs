@@ -16,6 +16,7 @@ use tls::{Mode, NodeTls};
 use uuid::Uuid;
 
 use super::consensus::Consensus;
+use super::definition_watch::DefinitionWatch;
 use super::geo::GeoParticipant;
 use super::local_server::LocalServer;
 use super::original_bricks::OriginalBricks;
@@ -36,6 +37,7 @@ pub struct Reporter {
     pub(super) rebalance: Arc<RebalanceProcesses>,
     pub(super) self_heal: Arc<SelfHealDaemon>,
     pub(super) snapshots: Arc<SnapshotWatch>,
+    pub(super) definitions: Arc<DefinitionWatch>,
     pub(super) geo: Arc<GeoParticipant>,
     pub(super) original_bricks: Arc<OriginalBricks>,
 }
@@ -120,6 +122,11 @@ impl Reporter {
         subject.measure(&metric::VOLUME_STARTED, volume.state == VolumeState::Started);
         raise_unsupported_settings(&mut subject, volume.findings(), volume.unknown_keys());
         self.check_snapshot_bricks(&mut subject, volume);
+        // The other conditions would advise starting bricks that must stay down.
+        if let Some(why) = self.definitions.why_outdated(volume) {
+            subject.raise(&condition::VOLUME_OUTDATED, why.0);
+            return subject;
+        }
         if volume.state != VolumeState::Started {
             let doubt = confirmation::doubt_about_stop(volume, |server| servers.contains_key(&server));
             let doubt = doubt.map(|doubt| format!(", but {doubt}")).unwrap_or_default();
@@ -261,6 +268,7 @@ fn check_bricks(subject: &mut Subject, volume: &Volume, servers: &DownBricks, on
     subject.state += &format!(", {} of {all} up", count_up(&may_be_up) - unchecked);
     if unchecked > 0 {
         subject.state += &format!(", {unchecked} not checked");
+        subject.raise(&condition::POOL_NOT_ADOPTED, "its bricks on other servers may be down");
     }
     if volume.has_foreign_layout() {
         return;

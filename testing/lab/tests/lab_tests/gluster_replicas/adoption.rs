@@ -192,6 +192,7 @@ fn a_server_with_the_log_of_an_earlier_adoption_returns_as_advised() {
     }
     let status = lab.expect_status("a", "lockstep status", 1);
     assert!(status.contains("1 of 3 bricks up, 2 not checked"), "{status}");
+    assert!(!status.lines().any(|line| line.starts_with("OK") && line.contains("volume")), "{status}");
     gluster(&lab, "a", "adopt force");
     gluster(&lab, "a", "volume set v network.ping-timeout 23");
 
@@ -292,6 +293,8 @@ fn a_plain_copy_from_before_a_restore_neither_hides_nor_removes_the_latest_brick
     lab.inside("a", START_GLUSTERD);
     is_refused(&lab, "a", "adopt", "has seen a later one, with the bricks a:/bricks/.lockstep-snapshots/");
     lab.inside("a", "! pgrep -f '[g]lusterfsd'");
+    lab.wait_until(TIMEOUT, "a", "lockstep status > /run/status; grep 'volume v is outdated' /run/status");
+    lab.inside("a", "! grep 'volume start' /run/status");
 
     lab.inside("a", &format!("{STOP_GLUSTERD}; mv /var/lib/glusterd/vols/v /root; {START_GLUSTERD}"));
     gluster(&lab, "a", "adopt");
@@ -300,6 +303,25 @@ fn a_plain_copy_from_before_a_restore_neither_hides_nor_removes_the_latest_brick
     gluster(&lab, "a", "volume create v a:$(echo /bricks/.lockstep-snapshots/*_0) force");
     gluster(&lab, "a", "volume start v");
     lab.inside("a", "mount -t glusterfs a:/v /v && grep -x kept /v/latest");
+}
+
+#[test]
+fn a_follower_with_an_old_copy_of_its_log_catches_up() {
+    if !can_run("a_follower_with_an_old_copy_of_its_log_catches_up") {
+        return;
+    }
+    let lab = pool("old-log");
+    lab.inside("c", &format!("{STOP_GLUSTERD}; cp -a /var/lib/glusterd /root/copy; {START_GLUSTERD}"));
+    gluster(&lab, "a", "volume set v network.ping-timeout 23");
+    let is_current = "gluster volume info v | grep -x 'network.ping-timeout: 23'";
+    lab.wait_until(TIMEOUT, "c", is_current);
+    lab.inside(
+        "c",
+        &format!("{STOP_GLUSTERD}; rm -r /var/lib/glusterd && cp -a /root/copy /var/lib/glusterd"),
+    );
+    lab.inside("c", START_GLUSTERD);
+    lab.wait_until(TIMEOUT, "c", is_current);
+    lab.wait_until(TIMEOUT, "c", "gluster volume set v network.ping-timeout 24");
 }
 
 #[test]
