@@ -190,7 +190,10 @@ impl<'a, S: Subject> Drill<'a, S> {
         let before = std::mem::take(&mut self.survey);
         let owed_before = self.promise.clone();
         let discards = step.discards.as_ref().filter(|_| answer.has_succeeded);
-        persistently(|| self.check_disks(discards))?;
+        if let Err(error) = persistently(|| self.check_disks(discards)) {
+            self.describe_vanished_copies(&before)?;
+            return Err(error);
+        }
         if let Some(claim) = &step.claim
             && answer.has_succeeded
         {
@@ -200,6 +203,18 @@ impl<'a, S: Subject> Drill<'a, S> {
             self.check_answer(server, &answer, &before)?;
         }
         Ok(answer.has_succeeded)
+    }
+
+    /// Adds to the transcript where a server had the files of which it has no copy any more.
+    fn describe_vanished_copies(&mut self, before: &Survey) -> std::fmt::Result {
+        for copy in &before.copies {
+            let is_alike =
+                |other: &WholeCopy| other.name == copy.name && other.place.server == copy.place.server;
+            if !self.survey.copies.iter().any(is_alike) {
+                writeln!(self.transcript, "    gone: {copy:?}")?;
+            }
+        }
+        Ok(())
     }
 
     fn perform_during_stall(&mut self, action: &Action) -> Answer {
