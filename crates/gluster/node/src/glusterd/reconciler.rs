@@ -27,7 +27,7 @@ use super::provisional::Provisional;
 use super::quota_processes::QuotaProcesses;
 use super::raft_transport::RaftTransport;
 use super::self_heal_daemon::SelfHealDaemon;
-use super::snapshots::{SnapshotDaemons, SnapshotServing};
+use super::snapshots::{SnapshotDaemons, SnapshotServing, mount_logical_volume};
 use super::standing::StandingCheck;
 use super::store_writer::StoreWriter;
 use super::volfiles::Volfiles;
@@ -56,7 +56,8 @@ fn mark_retired(volume: &Volume, brick: &Brick) {
     let brick = brick.clone();
     let (done, finished) = channel::<()>();
     threads::spawn(move || {
-        if brick_path::is_marked(&brick.path, volume_id)
+        if mount_logical_volume(&brick).is_ok()
+            && brick_path::is_marked(&brick.path, volume_id)
             && let Err(error) = outline.record(&brick)
         {
             tracing::info!("cannot record in {brick} that it has left its volume: {error}");

@@ -21,7 +21,7 @@ pub use copies::{make_ready, provide_place};
 pub use daemons::{SnapshotDaemons, wants_snapshot_daemon};
 pub use disk_sharing::SnapshotsOnDisk;
 pub use housekeeping::Housekeeping;
-pub use lvm::is_mounted;
+pub use lvm::{is_mounted, mount as mount_logical_volume};
 pub use orders::SnapshotOrders;
 pub use participant::{Participant, SnapshotReply, SnapshotRequest};
 pub use serving::{SnapshotServing, read_stored, reuse_problems, stored_directories};

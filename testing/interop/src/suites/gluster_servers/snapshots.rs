@@ -45,6 +45,12 @@ pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
         needs: LOGICAL_VOLUMES,
         run: |context| lvm::there_and_back(&context.segment),
     },
+    Scenario {
+        name: "snapshots-lvm-restored-and-deleted",
+        quick: false,
+        needs: LOGICAL_VOLUMES,
+        run: |context| lvm::delete_restored_snapshot(&context.segment),
+    },
 ];
 
 const SERVERS: usize = 3;

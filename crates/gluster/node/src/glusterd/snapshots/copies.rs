@@ -74,16 +74,22 @@ pub fn place_beside(volume: &Volume, brick: &Brick, name: &str) -> Option<String
     Some(parent.join(name).display().to_string())
 }
 
+/// Whether a copy has served as a volume's brick, and has not left that volume. A copy that cannot be read is unfinished
+/// or lost.
+fn is_still_brick(copy: &Brick) -> bool {
+    copy.is_copy() && lvm::mount_in_any_state(copy).is_ok() && outline::is_still_brick(&copy.path)
+}
+
 pub fn remove(brick: &Brick) -> anyhow::Result<()> {
+    // A configuration from before a restore takes the volume's current bricks for the snapshot.
+    if is_still_brick(brick) {
+        tracing::warn!(
+            "{brick} is kept, because it has served as a volume's brick since the snapshot was taken"
+        );
+        return Ok(());
+    }
     match &brick.logical_volume {
         Some(copy) => lvm::remove(brick, copy),
-        // A configuration from before a restore takes the volume's current bricks for the snapshot.
-        None if brick.is_reflink_copy() && outline::is_still_brick(&brick.path) => {
-            tracing::warn!(
-                "{brick} is kept, because it has served as a volume's brick since the snapshot was taken"
-            );
-            Ok(())
-        }
         None if brick.is_reflink_copy() => {
             reflinks::remove(Path::new(&brick.path)).with_context(|| brick.path.clone())
         }

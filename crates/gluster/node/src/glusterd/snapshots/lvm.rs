@@ -191,6 +191,19 @@ pub fn mount(brick: &Brick) -> anyhow::Result<()> {
     run(&["mount", "-o", &options.join(","), &copy.device, point]).map(drop)
 }
 
+/// Like [`mount`], for a copy that may not have been [set apart](set_apart). Btrfs would take that for its origin.
+pub fn mount_in_any_state(brick: &Brick) -> anyhow::Result<()> {
+    if let Some(copy) = &brick.logical_volume
+        && copy.file_system == "btrfs"
+        && !is_mounted(brick)
+    {
+        check_unmounted(copy)?;
+        activate(copy)?;
+        change_identity(copy)?;
+    }
+    mount(brick)
+}
+
 /// Mounts the brick's logical volume, if it has one, and refuses another file system in its place.
 pub fn mount_exactly(brick: &Brick) -> anyhow::Result<()> {
     let (Some(copy), Some(point)) = (&brick.logical_volume, brick.mount_point()) else { return Ok(()) };

@@ -150,6 +150,27 @@ impl Server {
         self.run(&format!("before=$({COUNT}); g snapshot delete all && [ $({COUNT}) = $((before - 4)) ]"))?;
         self.expect("v", "five")
     }
+
+    /// Deletes a snapshot that has become the volume, with a configuration from before that.
+    fn delete_restored_snapshot(&mut self) -> anyhow::Result<()> {
+        self.start(true, true)?;
+        self.create_volume("data")?;
+        self.run("g snapshot create one v no-timestamp && g snapshot create two v no-timestamp")?;
+        self.run("g volume stop v && g snapshot restore one && g volume start v && g volume stop v")?;
+        // The bricks are not mounted when they leave the volume, and must still be removed with their snapshot.
+        self.start(true, true)?;
+        self.run("cp -a /var/lib/glusterd /mnt/old && g snapshot restore two && g volume start v")?;
+        self.run(&format!(
+            "g snapshot delete before-restore-v-2 && until [ $({COUNT}) = 2 ]; do sleep 1; done"
+        ))?;
+        self.mounted("v", "echo latest >file; sync file")?;
+        self.run("g volume stop v && kill -STOP $(cat /run/glusterd.pid)")?;
+        self.run("rm -r /var/lib/glusterd/* && cp -a /mnt/old/* /var/lib/glusterd && kill -9 $(cat /run/glusterd.pid)")?;
+        self.start(true, true)?;
+        self.run("g snapshot delete two")?;
+        self.run("timeout 60 sh -c 'until [ $(grep -c \"is kept, because\" /var/log/glusterfs/glusterd.log) = 2 ]; do sleep 1; done'")?;
+        self.run("[ $(cat /run/gluster/snaps/*/*/data/file | grep -cx latest) = 2 ]").map(drop)
+    }
 }
 
 fn with_server(
@@ -182,4 +203,8 @@ pub fn compare_commands(segment: &Segment) -> anyhow::Result<()> {
 
 pub fn there_and_back(segment: &Segment) -> anyhow::Result<()> {
     with_server(segment, Server::there_and_back)
+}
+
+pub fn delete_restored_snapshot(segment: &Segment) -> anyhow::Result<()> {
+    with_server(segment, Server::delete_restored_snapshot)
 }
