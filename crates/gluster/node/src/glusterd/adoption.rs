@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use gluster_api::Refusal;
 use gluster_conf::findings::Finding;
+use gluster_conf::options::OP_VERSION_11;
 use gluster_engine::pool::{Change, Peer, Pool};
 use threads::Instant;
 
@@ -31,16 +32,27 @@ const HAND_BACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which `gluster hand-back` asks the servers whether they have written their store files.
 const POLL: Duration = Duration::from_millis(100);
 
-fn describe_hidden_snapshots(pool: &Pool) -> Option<String> {
+/// What to know before GlusterFS takes the pool back, if there is anything.
+fn describe_limits(pool: &Pool) -> Option<String> {
+    let mut limits = Vec::new();
+    if pool.op_version() >= OP_VERSION_11 {
+        limits.push(format!("That must be GlusterFS 11, because the op-version is {}", pool.op_version()));
+    }
     let hidden = pool.snapshots.iter().filter(|snapshot| !snapshot.suits_glusterfs());
     let names: Vec<&str> = hidden.map(|snapshot| snapshot.name.as_str()).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "stop this glusterd on each server and start GlusterFS's in its place. That will not list these snapshots, which \
-             keep their space and return with the next adoption: {}",
+    if !names.is_empty() {
+        limits.push(format!(
+            "That will not list these snapshots, which keep their space and return with the next adoption: {}",
             names.join(", ")
-        )
-    })
+        ));
+    }
+    if limits.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "stop this glusterd on each server and start GlusterFS's in its place. {}",
+        limits.join(". ")
+    ))
 }
 
 /// Executes `gluster adopt` and `gluster hand-back` for the whole pool.
@@ -77,7 +89,12 @@ impl Adoption {
         let pool = self.local.pool();
         let others: Vec<&Peer> = pool.peers.iter().filter(|peer| peer.id != self.local.id).collect();
         if pool.is_handed_back {
-            self.consensus.propose(Change::Adopt)?;
+            self.consensus.propose(Change::Adopt).map_err(|refusal| {
+                Refusal(format!(
+                    "{refusal}\nIf the glusterd of other servers has been restarted or replaced since the hand-back, restart it on \
+                     the remaining ones too, and adopt again"
+                ))
+            })?;
         } else if !self.consensus.is_member() {
             self.check_adoptable(&pool)?;
             let mut own_name = None;
@@ -136,7 +153,7 @@ impl Adoption {
             let has_answered = reply.is_ok();
             let outcome = match reply {
                 Ok(InvitationReply::Member { .. }) => Ok(()),
-                Ok(InvitationReply::Joined { .. }) => self.proposer.admit(peer.clone()),
+                Ok(InvitationReply::Joined { .. }) => self.admit(peer),
                 Ok(InvitationReply::Refused(refusal)) => Err(refusal),
                 Ok(_) => Refusal::new(format!(
                     "it belongs to another pool. If that is an earlier adoption of this one, stop its glusterd, remove {} \
@@ -162,6 +179,15 @@ impl Adoption {
         if is_expected { Ok(Some(remark)) } else { Refusal::new(remark) }
     }
 
+    fn admit(&self, peer: &Peer) -> Result<(), Refusal> {
+        self.proposer.admit(peer.clone())?;
+        if self.servers.await_log(peer.id) {
+            Ok(())
+        } else {
+            Refusal::new("it has not stored the configuration")
+        }
+    }
+
     /// Invites a peer listed in GlusterFS's /var/lib/glusterd store to join this server's pool, during
     /// `gluster adopt`. With `is_dry_run`, only asks whether it would join.
     fn invite(&self, peer: &Peer, is_dry_run: bool) -> std::io::Result<InvitationReply> {
@@ -185,7 +211,8 @@ impl Adoption {
             secret: self.secret.current(),
             volumes_digest: Some(volumes_digest(&self.local.pool())),
             is_dry_run,
-            roster: None,
+            // A server on which GlusterFS has run since a hand-back has lost its log, but still counts as a voter.
+            roster: self.consensus.is_member().then(|| self.membership.roster(None)),
         };
         let mut last = std::io::Error::new(std::io::ErrorKind::NotFound, "its name does not resolve");
         for address in peer.names.iter().flat_map(|name| resolve::addresses(name)) {
@@ -201,7 +228,7 @@ impl Adoption {
     }
 
     /// `gluster hand-back`: after this succeeds, GlusterFS's `glusterd` can replace this one on every server.
-    /// Returns a remark on the snapshots that it will not see.
+    /// Returns a remark on what that needs, and will not see.
     ///
     /// # Errors
     /// If some servers have not written their stores. The message names them.
@@ -225,7 +252,7 @@ impl Adoption {
             let late = replies.iter().filter(|(_, reply)| !matches!(reply, Ok(PeerReply::Done)));
             let late: Vec<&str> = late.filter_map(|(id, _)| Some(pool.peer(*id)?.name())).collect();
             if late.is_empty() {
-                return Ok(describe_hidden_snapshots(&pool));
+                return Ok(describe_limits(&pool));
             }
             if Instant::now() > until {
                 return Refusal::new(format!(
@@ -243,7 +270,7 @@ impl Adoption {
     fn check_adoptable(&self, pool: &Pool) -> Result<(), Refusal> {
         let own = pool.findings().into_iter().chain(holding::server_findings(&self.local));
         let mut lines: Vec<String> = own.map(|finding| finding.setting.to_string()).collect();
-        lines.extend(takeover::peer_problems(&self.local.settings));
+        lines.extend(takeover::peer_problems(&self.local.settings, pool));
         lines.extend(takeover::unfit_definitions(&self.local, pool));
         lines.extend(snapshots::reuse_problems(&self.local.settings, pool));
         for volume in &pool.volumes {

@@ -12,7 +12,7 @@ use threads::{Instant, Mutex};
 use super::consensus::{Consensus, LogCopy, RaftStorage};
 use super::local_server::LocalServer;
 use super::peer_client::PeerClient;
-use super::peers::{self, Invitation, InvitationReply, RejoinReply, RejoinRequest, Secret};
+use super::peers::{self, Invitation, InvitationReply, RejoinReply, RejoinRequest, Roster, Secret};
 use super::pool_secret::PoolSecret;
 use super::replicas::DataLoss;
 use super::takeover::{self, volumes_digest};
@@ -96,7 +96,8 @@ impl Membership {
         if !is_same && !is_free && !is_adopted && !is_returning {
             if inviter.is_some() && invitation.volumes_digest.is_some() {
                 return InvitationReply::Refused(Refusal(format!(
-                    "its volumes differ from this server's, and have these versions: {}",
+                    "its volumes differ from this server's, and have these versions: {}. Compare vols/*/info in glusterd's \
+                     working directory on both",
                     takeover::versions(&pool)
                 )));
             }
@@ -105,7 +106,7 @@ impl Membership {
         if is_adopted && let found @ [_, ..] = &holding::server_findings(&self.local)[..] {
             return InvitationReply::Refused(Refusal(gluster_conf::findings::lines(found)));
         }
-        if is_adopted && let problems @ [_, ..] = &takeover::peer_problems(&self.local.settings)[..] {
+        if is_adopted && let problems @ [_, ..] = &takeover::peer_problems(&self.local.settings, &pool)[..] {
             return InvitationReply::Refused(Refusal(problems.join("\n")));
         }
         if is_adopted && let unfit @ [_, ..] = &takeover::unfit_definitions(&self.local, &pool)[..] {
@@ -133,6 +134,17 @@ impl Membership {
         InvitationReply::Joined {
             id: self.local.id,
             caller: name.or(from.map(resolve::host_name)).unwrap_or_default(),
+        }
+    }
+
+    /// Lists the UUIDs of the trusted pool's members and Raft voters, to be sent to a server that is invited
+    /// to join.
+    pub fn roster(&self, token: Option<Vec<u8>>) -> Roster {
+        let voters = self.consensus.copy_log().map(|copy| copy.voters().iter().map(|peer| peer.id).collect());
+        Roster {
+            members: self.local.pool().peers.iter().map(|peer| peer.id).collect(),
+            voters: voters.unwrap_or_default(),
+            token,
         }
     }
 

@@ -4,28 +4,21 @@ mod readmission;
 
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::time::Duration;
 
 use gluster_api::{PEER_IN_CLUSTER, PeerStatus, Refusal, outcome};
 use gluster_engine::pool::{Change, Peer};
-use threads::Instant;
 use uuid::Uuid;
 
 use super::consensus::Consensus;
 use super::local_server::LocalServer;
 use super::membership::Membership;
 use super::peer_client::PeerClient;
-use super::peers::{self, Invitation, InvitationReply, PeerReply, PeerRequest};
+use super::peers::{self, Invitation, InvitationReply, PeerRequest};
 use super::pool_secret::PoolSecret;
 use super::proposer::Proposer;
 use super::replicas::DataLoss;
 use super::servers::Servers;
 use super::{resolve, takeover};
-
-/// How long `peer probe` waits for the new server to store the pool's configuration.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
-
-const JOIN_POLL: Duration = Duration::from_millis(50);
 
 /// Adds other servers to this server's pool, and removes them.
 pub struct PeerAdmin {
@@ -78,7 +71,7 @@ impl PeerAdmin {
         };
         self.check_nothing_is_missed(host, *address, loss)?;
         let invitation = Invitation {
-            roster: Some(self.roster(None)),
+            roster: Some(self.membership.roster(None)),
             ..Invitation::new(self.local.id, self.secret.current())
         };
         let reply = peers::send_invitation(self.client.route(*address), &invitation).map_err(|error| {
@@ -127,14 +120,9 @@ impl PeerAdmin {
         self.proposer.admit(Peer { id, names: vec![host.to_owned()] })
     }
 
-    /// Waits until a new server has stored the pool's log. Before that, it would forget the pool in a restart.
     fn await_member(&self, id: Uuid, host: &str) -> Result<(), Refusal> {
-        let until = Instant::now() + JOIN_TIMEOUT;
-        while Instant::now() < until {
-            match self.servers.request(id, PeerRequest::Log) {
-                Ok(PeerReply::Log(_)) => return Ok(()),
-                _ => threads::sleep(JOIN_POLL),
-            }
+        if self.servers.await_log(id) {
+            return Ok(());
         }
         let failure =
             Refusal(format!("it has not stored the configuration. Run 'gluster peer probe {host}' again"));

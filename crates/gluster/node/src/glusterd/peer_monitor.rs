@@ -6,7 +6,7 @@ use std::io::ErrorKind::{TimedOut, WouldBlock};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gluster_api::{Volume, VolumeState};
+use gluster_api::{Refusal, Volume, VolumeState};
 use gluster_engine::pool::Pool;
 use threads::{Instant, Mutex};
 use uuid::Uuid;
@@ -23,6 +23,11 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// A peer that takes longer to reply counts as down.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a server that is being admitted delays its answer to a poll, while it waits for the pool's log.
+const ADMISSION_GRACE: Duration = Duration::from_secs(3);
+
+const ADMISSION_POLL: Duration = Duration::from_millis(50);
 
 /// How long bricks and self-heal daemons may take to start after a configuration change before they are
 /// reported as down.
@@ -54,6 +59,8 @@ struct PeerPoll {
     has_timed_out: bool,
     /// Why the last poll failed, if that was because of TLS.
     tls_error: Option<tls::Error>,
+    /// Why the peer has refused the last poll.
+    refusal: Option<Refusal>,
     is_encrypted: Option<bool>,
     down_bricks: Vec<String>,
 }
@@ -105,6 +112,11 @@ impl PeerMonitor {
         self.state.lock().peers.get(&server)?.tls_error.clone()
     }
 
+    /// Why a peer has refused the last poll, if it has.
+    pub fn refusal(&self, server: Uuid) -> Option<Refusal> {
+        self.state.lock().peers.get(&server)?.refusal.clone()
+    }
+
     /// Whether the last poll of a peer used TLS. `None` if it got no reply.
     pub fn is_encrypted(&self, server: Uuid) -> Option<bool> {
         self.state.lock().peers.get(&server)?.is_encrypted
@@ -145,6 +157,9 @@ impl PeerMonitor {
             Ok((PeerReply::Bricks(down_bricks), is_encrypted)) => {
                 PeerPoll { down_bricks, is_encrypted: Some(is_encrypted), ..PeerPoll::default() }
             }
+            Ok((PeerReply::Refused(refusal), _)) => {
+                PeerPoll { has_failed: true, refusal: Some(refusal), ..PeerPoll::default() }
+            }
             failed => {
                 let error = failed.err();
                 let has_timed_out =
@@ -164,6 +179,18 @@ impl PeerMonitor {
         if self.down_bricks(server) != before {
             observe::refresh();
         }
+    }
+
+    /// Answers another server's poll. Without the pool's log, this server cannot know which of its bricks should run.
+    pub fn answer_poll(&self) -> PeerReply {
+        let until = Instant::now() + ADMISSION_GRACE;
+        while !self.consensus.is_member() {
+            if Instant::now() >= until {
+                return PeerReply::Refused(Refusal("it lacks the pool's configuration".into()));
+            }
+            threads::sleep(ADMISSION_POLL);
+        }
+        PeerReply::Bricks(self.local_down_bricks(&self.local.pool()))
     }
 
     /// This server's bricks that should be running and are not.

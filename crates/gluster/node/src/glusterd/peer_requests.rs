@@ -114,9 +114,7 @@ impl PeerRequests {
                 PeerReply::Done
             }
             PeerRequest::Protocol => PeerReply::Protocol(PROTOCOL),
-            PeerRequest::DownBricks => {
-                PeerReply::Bricks(self.peer_monitor.local_down_bricks(&self.local.pool()))
-            }
+            PeerRequest::DownBricks => self.peer_monitor.answer_poll(),
             PeerRequest::PrepareBrick { path, host, volume_id, force } => {
                 done(self.provisional.prepare(&path, &host, volume_id, force))
             }

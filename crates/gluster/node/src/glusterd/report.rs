@@ -97,7 +97,10 @@ impl Reporter {
 
     fn raise_peer_down(&self, subject: &mut Subject, peer: &Peer) {
         let name = peer.name();
-        let mut reason = format!("glusterd on {name} does not answer");
+        let mut reason = match self.peer_monitor.refusal(peer.id) {
+            Some(why) => format!("glusterd on {name} follows no change: {why}"),
+            None => format!("glusterd on {name} does not answer"),
+        };
         if let Some(why) = self.peer_monitor.tls_error(peer.id) {
             // The advice of `tls-failed` is about node certificates, which `secure-access` does not use.
             if self.local.settings.tls.config().is_none() && NodeTls::system().mode() != Mode::Off {

@@ -3,8 +3,10 @@
 use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gluster_api::{PeerStatus, Refusal, outcome};
+use threads::Instant;
 use uuid::Uuid;
 
 use super::consensus::raft_id;
@@ -13,6 +15,11 @@ use super::parallel;
 use super::peer_client::PeerClient;
 use super::peer_requests::PeerRequests;
 use super::peers::{PeerReply, PeerRequest};
+
+/// How long a command waits for a new member to store the pool's log.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+const JOIN_POLL: Duration = Duration::from_millis(50);
 
 /// Selects the wording of an error from another server. Upstream has two generations of its transaction
 /// protocol, each with its own.
@@ -35,6 +42,24 @@ pub struct Servers {
 impl Servers {
     pub fn new(local: Arc<LocalServer>, client: Arc<PeerClient>, peer_requests: Arc<PeerRequests>) -> Self {
         Self { local, client, peer_requests }
+    }
+
+    /// Whether a server answers, and has a log of the pool. One that has only the secret follows no change.
+    pub fn has_log(&self, server: Uuid) -> bool {
+        matches!(self.request(server, PeerRequest::Log), Ok(PeerReply::Log(_)))
+    }
+
+    /// Waits until a new member has stored the pool's log. Before that, it would forget the pool in a restart. Returns
+    /// false after a timeout.
+    pub fn await_log(&self, server: Uuid) -> bool {
+        let until = Instant::now() + JOIN_TIMEOUT;
+        while !self.has_log(server) {
+            if Instant::now() >= until {
+                return false;
+            }
+            threads::sleep(JOIN_POLL);
+        }
+        true
     }
 
     /// A request to this server is handled directly.

@@ -66,13 +66,17 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     let mut peers = vec![Peer { id, names: own.map(|brick| brick.host.clone()).into_iter().collect() }];
     let stored = peer_files(settings);
     let has_peers = !stored.is_empty();
+    let bricks = || volumes.iter().flat_map(|volume| &volume.bricks);
     for (path, read) in stored {
         match read {
             Ok((peer, PEER_IN_CLUSTER)) => peers.push(peer),
+            // GlusterFS rejects a peer whose volumes differ. The adoption compares them too.
+            Ok((peer, _)) if bricks().any(|brick| brick.server == peer.id) => peers.push(peer),
             Ok(_) => tracing::warn!("{}: the server has not joined the pool", path.display()),
             Err(error) => tracing::error!("{} names no peer: {error:#}", path.display()),
         }
     }
+    add_servers_of(bricks(), &mut peers);
     let path = settings.directory.join("options");
     let file = if path.exists() { read(&path)? } else { StoreFile::default() };
     let (options, options_version) = store::read_options(&file);
@@ -85,6 +89,17 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
         Pool { peers, volumes, options, options_version, op_version, snapshots, sessions, ..Pool::default() };
     pool.disown_snapshots_of_deleted_volumes();
     Ok(Some(pool))
+}
+
+/// A server that has a brick belongs to the pool even if its file in `peers` is lost. Without it, the pool could be
+/// adopted twice, each time with a part of the bricks.
+fn add_servers_of<'a>(bricks: impl Iterator<Item = &'a Brick>, peers: &mut Vec<Peer>) {
+    for brick in bricks {
+        let is_known = |peer: &Peer| peer.id == brick.server || peer.names.contains(&brick.host);
+        if !brick.server.is_nil() && !peers.iter().any(is_known) {
+            peers.push(Peer { id: brick.server, names: vec![brick.host.clone()] });
+        }
+    }
 }
 
 fn files(directory: &Path) -> Vec<PathBuf> {
@@ -133,13 +148,14 @@ pub fn peer_files(settings: &Settings) -> Vec<PeerFile> {
     paths.into_iter().map(|path| (path.clone(), parse(&path))).collect()
 }
 
-/// One line for each file in `peers` that does not describe a member of the pool. Adopting the pool without that server
+/// One line for each file in `peers` that does not describe a member of `pool`. Adopting the pool without that server
 /// could split it.
-pub fn peer_problems(settings: &Settings) -> Vec<String> {
+pub fn peer_problems(settings: &Settings, pool: &Pool) -> Vec<String> {
     let problem = |(path, read): PeerFile| match read {
-        Ok((_, PEER_IN_CLUSTER)) => None,
+        Ok((peer, _)) if pool.peer(peer.id).is_some() => None,
         Ok(_) => Some(format!(
-            "{}: the server is not in the state 'Peer in Cluster': finish probing it with GlusterFS, or remove the file",
+            "{}: the server has no brick, and is not in the state 'Peer in Cluster': finish probing it with GlusterFS, or \
+             remove the file and restart glusterd",
             path.display()
         )),
         Err(error) => {
@@ -260,7 +276,7 @@ mod tests {
         fs::write(peers.join("c"), "notes").expect("written");
         let found = pool(&settings, own).expect("a readable store").expect("a pool");
         assert_eq!(found.peers.iter().map(|peer| peer.id).collect::<Vec<Uuid>>(), [own, joined]);
-        assert_eq!(peer_problems(&settings).len(), 2);
+        assert_eq!(peer_problems(&settings, &found).len(), 2);
     }
 
     #[test]

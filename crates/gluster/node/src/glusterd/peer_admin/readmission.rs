@@ -8,11 +8,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use gluster_api::{Refusal, Volume, outcome};
 use gluster_engine::pool::Peer;
-use threads::Instant;
 
-use super::{JOIN_POLL, JOIN_TIMEOUT, PeerAdmin};
+use super::PeerAdmin;
 use crate::glusterd::peers::{
-    self, Invitation, InvitationReply, PeerReply, PeerRequest, RejoinReply, RejoinRequest, Roster, Secret,
+    self, Invitation, InvitationReply, PeerReply, PeerRequest, RejoinReply, RejoinRequest, Secret,
 };
 use crate::glusterd::replicas::DataLoss;
 use crate::glusterd::resolve;
@@ -44,7 +43,9 @@ impl PeerAdmin {
             return RejoinReply::NotMissed;
         };
         // A server that has never been adopted waits for `gluster adopt` and its checks.
-        if request.is_automatic && !request.volumes.is_empty() && !self.roster(None).voters.contains(&peer.id)
+        if request.is_automatic
+            && !request.volumes.is_empty()
+            && !self.membership.roster(None).voters.contains(&peer.id)
         {
             return RejoinReply::NotMissed;
         }
@@ -56,7 +57,7 @@ impl PeerAdmin {
                 "this server has the UUID of {name}, but does not call from a privileged port at an address of {name}. If it is \
                  {name}, correct the name, or run 'gluster peer probe {name}' on a server of the pool"
             ))
-        } else if self.is_reachable(peer) {
+        } else if self.servers.has_log(peer.id) {
             return RejoinReply::NotMissed;
         } else if let Some(loss) = pool.volumes.iter().find_map(|volume| loss_of_definition(&request, volume))
         {
@@ -80,21 +81,10 @@ impl PeerAdmin {
         matches!(self.client.request(peer.id, &PeerRequest::Ping), Ok(PeerReply::Done))
     }
 
-    /// Lists the UUIDs of the trusted pool's members and Raft voters, to be sent to a server that is invited
-    /// to join.
-    pub(super) fn roster(&self, token: Option<Vec<u8>>) -> Roster {
-        let voters = self.consensus.copy_log().map(|copy| copy.voters().iter().map(|peer| peer.id).collect());
-        Roster {
-            members: self.local.pool().peers.iter().map(|peer| peer.id).collect(),
-            voters: voters.unwrap_or_default(),
-            token,
-        }
-    }
-
     fn invite_back(&self, peer: &Peer, address: IpAddr, token: Option<Vec<u8>>) -> Result<(), Refusal> {
         let name = peer.name();
         tracing::info!("readmitting {name} at {address}");
-        let roster = self.roster(token);
+        let roster = self.membership.roster(token);
         let is_voter = roster.voters.contains(&peer.id);
         let invitation =
             Invitation { roster: Some(roster), ..Invitation::new(self.local.id, self.secret.current()) };
@@ -142,8 +132,8 @@ impl PeerAdmin {
             return Ok(false);
         }
         let has_secret = self.is_reachable(peer);
-        let roster = self.roster(None);
-        if has_secret && roster.voters.contains(&peer.id) {
+        let roster = self.membership.roster(None);
+        if has_secret && roster.voters.contains(&peer.id) && self.servers.has_log(peer.id) {
             return Ok(false);
         }
         // Use a throwaway secret until the other server's identity is known.
@@ -176,24 +166,15 @@ impl PeerAdmin {
         let was_member = self.consensus.is_member();
         let has_joined = || !was_member && self.consensus.is_member();
         match self.membership.request_rejoin(host, loss) {
-            Ok(true) => self.await_own_log(host),
-            Err(refusal) if !has_joined() => Err(refusal),
-            Ok(false) | Err(_) => Ok(()),
-        }
-    }
-
-    /// A server that the pool admits anew gets its log from the leader after the admission.
-    fn await_own_log(&self, host: &str) -> Result<(), Refusal> {
-        let until = Instant::now() + JOIN_TIMEOUT;
-        while !self.consensus.is_member() {
-            if Instant::now() >= until {
+            // A server that the pool admits anew gets its log from the leader after the admission.
+            Ok(true) if !self.servers.await_log(self.local.id) => {
                 let reason =
                     format!("{host} has taken this server back, but the configuration has not arrived");
-                return Err(outcome::unknown(reason, "Repeat the command to find out"));
+                Err(outcome::unknown(reason, "Repeat the command to find out"))
             }
-            threads::sleep(JOIN_POLL);
+            Err(refusal) if !has_joined() => Err(refusal),
+            Ok(_) | Err(_) => Ok(()),
         }
-        Ok(())
     }
 
     /// Handles `volume sync`. Raft keeps members of the pool up to date, so on a member this only rewrites
