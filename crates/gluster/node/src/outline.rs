@@ -23,6 +23,8 @@ pub struct Outline {
     version: u32,
     /// All bricks as `HOST:PATH`, in order. A brick that has left keeps the first outline without itself.
     bricks: Vec<String>,
+    /// The bricks' ids, which name their changelogs. A brick that is removed and added again gets another.
+    brick_ids: Vec<String>,
     is_sharded: bool,
 }
 
@@ -38,13 +40,16 @@ impl Outline {
             volume_id: volume.id,
             version: volume.version,
             bricks: volume.bricks.iter().map(Brick::to_string).collect(),
+            brick_ids: volume.bricks.iter().map(|brick| brick.id.clone()).collect(),
             is_sharded: options::is_on(&volume.options, SHARD),
         }
     }
 
     /// Whether both outlines read the bricks in the same way, whatever their versions.
     pub fn agrees_with(&self, other: &Self) -> bool {
-        self.bricks == other.bricks && self.is_sharded == other.is_sharded
+        self.bricks == other.bricks
+            && self.brick_ids == other.brick_ids
+            && self.is_sharded == other.is_sharded
     }
 
     /// Whether this outline is of a later version of `volume`.
@@ -128,11 +133,12 @@ pub fn check_definition(volume: &Volume, brick: &Brick, owner: Option<Uuid>) -> 
         return Ok(());
     }
     let latest = stored.latest();
-    let later = if is_same_volume && latest.bricks == defined.bricks {
-        format!("{SHARD} {}", if latest.is_sharded { "on" } else { "off" })
-    } else {
-        format!("the bricks {}", latest.bricks.join(" "))
-    };
+    let later =
+        if is_same_volume && latest.bricks == defined.bricks && latest.is_sharded != defined.is_sharded {
+            format!("{SHARD} {}", if latest.is_sharded { "on" } else { "off" })
+        } else {
+            format!("the bricks {}", latest.bricks.join(" "))
+        };
     Refusal::new(format!(
         "the definition of volume {name} is outdated: {brick} has seen a later one, with {later}. If the other servers have a \
          later one, run 'gluster volume sync' with one of them. Otherwise restore a later backup. If there is none, move \
@@ -154,6 +160,7 @@ mod tests {
             volume_id: Uuid::from_u128(id),
             version,
             bricks: vec!["b:/elsewhere".into(), format!("fd00::1:{}", path(brick))],
+            brick_ids: Vec::new(),
             is_sharded: false,
         };
         let store = |name: &str, outline: &Outline| {

@@ -32,7 +32,7 @@ fn is_refused(lab: &TestLab, server: &str, words: &str, reason: &str) {
 fn restore_all(lab: &TestLab, name: &str) {
     on_all(
         lab,
-        &format!("{STOP_GLUSTERD}; pkill -9 -f '[g]lusterfsd|[g]lustershd'; rm -r /var/lib/glusterd"),
+        &format!("{STOP_GLUSTERD}; pkill -9 -f '[g]lusterfsd|[g]lustershd' || true; rm -r /var/lib/glusterd"),
     );
     on_all(lab, &format!("lockstep backup restore --shared /root/{name} && {START_GLUSTERD}"));
 }
@@ -55,6 +55,57 @@ fn a_cancelled_hand_back_outlasts_restarts() {
     lab.inside("c", START_GLUSTERD);
     lab.wait_until(TIMEOUT, "c", "gluster volume info v | grep -x 'network.ping-timeout: 24'");
     lab.wait_until(TIMEOUT, "a", HAS_ALL_PEERS);
+}
+
+#[test]
+fn a_cancelled_hand_back_takes_back_a_server_that_has_given_up_its_log() {
+    if !can_run("a_cancelled_hand_back_takes_back_a_server_that_has_given_up_its_log") {
+        return;
+    }
+    let lab = pool("half-back");
+    gluster(&lab, "a", "hand-back");
+    lab.inside("b", &format!("{STOP_GLUSTERD}; {START_GLUSTERD}"));
+    gluster(&lab, "a", "adopt");
+    gluster(&lab, "b", "volume set v network.ping-timeout 23");
+    lab.inside("b", "gluster volume info v | grep -x 'network.ping-timeout: 23'");
+}
+
+#[test]
+fn a_server_with_bricks_is_adopted_although_its_peer_file_is_rejected_or_lost() {
+    if !can_run("a_server_with_bricks_is_adopted_although_its_peer_file_is_rejected_or_lost") {
+        return;
+    }
+    let lab = pool("rejected");
+    on_all(&lab, &format!("{STOP_GLUSTERD}; rm -r /var/lib/glusterd/lockstep"));
+    lab.inside("a", "rm $(grep -lx hostname1=b /var/lib/glusterd/peers/*)");
+    lab.inside("b", "sed -i s/state=3/state=6/ /var/lib/glusterd/peers/*");
+    lab.inside("a", START_GLUSTERD);
+    lab.inside("c", START_GLUSTERD);
+    is_refused(&lab, "a", "adopt", "\nb: ");
+    lab.inside("b", START_GLUSTERD);
+    gluster(&lab, "a", "adopt");
+    for server in ALL {
+        lab.wait_until(TIMEOUT, server, HAS_ALL_PEERS);
+    }
+    lab.wait_until(TIMEOUT, "b", "test $(cat /var/lib/glusterd/peers/* | grep -cx state=3) = 2");
+}
+
+#[test]
+fn a_backup_from_before_the_bricks_were_added_again_is_outdated() {
+    if !can_run("a_backup_from_before_the_bricks_were_added_again_is_outdated") {
+        return;
+    }
+    let lab = pool("added-again");
+    on_all(&lab, "lockstep backup create /root/old");
+    // In the end, the same paths are in the same order.
+    for server in ALL {
+        let removal = format!("{GLUSTER} volume remove-brick v replica 2 {server}:/bricks/v force");
+        lab.wait_until(TIMEOUT, "a", &removal);
+        lab.inside(server, "mv /bricks/v /bricks/former");
+        gluster(&lab, "a", &format!("volume add-brick v replica 3 {server}:/bricks/v"));
+    }
+    restore_all(&lab, "old");
+    is_refused(&lab, "a", "adopt", "the definition of volume v is outdated");
 }
 
 #[test]
