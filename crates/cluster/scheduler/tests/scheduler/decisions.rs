@@ -189,23 +189,32 @@ fn clones_spread_their_instances() {
     );
 }
 
+/// The summary for a unique clone `c` and its dependent `d`. In `status`, `u0` stands for the instance `u:0`.
+fn unique_changes(more: &str, status: &str) -> String {
+    let configuration = "primitive u Dummy; clone c u meta globally-unique=true clone-max=3 clone-node-max=2; \
+         primitive d Dummy meta resource-stickiness=100; colocation w inf: d c";
+    let mut cluster = Cluster::new(&format!("{configuration}; {more}"), status);
+    for history in cluster.status.nodes.iter_mut().flat_map(|node| &mut node.resources) {
+        if let Some(number) = history.id.strip_prefix('u').filter(|number| !number.is_empty()) {
+            history.id = format!("u:{number}");
+            history.agent = cluster.configuration.primitive("u").unwrap().agent.clone();
+        }
+    }
+    cluster.status.nodes.iter_mut().for_each(|node| node.resources.retain(|history| history.id != "u"));
+    summary(&cluster.schedule())
+}
+
 #[test]
 fn unique_instances_do_not_trade_places() {
-    let configuration = "primitive u Dummy; clone c u meta globally-unique=true clone-max=3 clone-node-max=2; \
-         location l c 500: n1; primitive d Dummy meta resource-stickiness=100; colocation w inf: d c";
-    let changes = |more: &str| {
-        let mut cluster = Cluster::new(&format!("{configuration}; {more}"), "u0 u2 | u1 d");
-        for history in cluster.status.nodes.iter_mut().flat_map(|node| &mut node.resources) {
-            if let Some(number) = history.id.strip_prefix('u').filter(|number| !number.is_empty()) {
-                history.id = format!("u:{number}");
-                history.agent = cluster.configuration.primitive("u").unwrap().agent.clone();
-            }
-        }
-        cluster.status.nodes.iter_mut().for_each(|node| node.resources.retain(|history| history.id != "u"));
-        summary(&cluster.schedule())
-    };
+    let changes = |more: &str| unique_changes(&format!("location l c 500: n1; {more}"), "u0 u2 | u1 d");
     assert_eq!(changes(""), "");
     assert_eq!(changes("location m c -inf: n2"), "Stop u n2; Move d n2 -> n1");
+}
+
+#[test]
+fn a_unique_instance_that_moves_does_not_displace_another() {
+    let changes = unique_changes("location l c inf: n2; location m d 500: n1", "| u1 u2 | u0 d");
+    assert_eq!(changes, "Move u n3 -> n1; Move d n3 -> n1");
 }
 
 #[test]

@@ -157,6 +157,27 @@ fn nothing_stops_under_a_blocked_resource() {
 }
 
 #[test]
+fn nothing_stops_under_an_instance_that_a_blocked_dependent_keeps_active() {
+    let configuration = "primitive b Dummy meta target-role=Stopped; primitive m Dummy; clone c m; \
+         primitive a Dummy; clone d a meta interleave=true; order o Mandatory: b c; order p Mandatory: c d";
+    check(configuration, "b m a:start,stop/1 | m", "m stop n2");
+}
+
+#[test]
+fn no_instance_starts_on_the_node_of_a_blocked_one() {
+    let configuration =
+        "primitive p Stateful op monitor interval=10 on-fail=block; clone ms p meta promotable=true";
+    check(configuration, "standby=on | p master-p=20 | p:start,monitor/1", "p promote n2");
+}
+
+#[test]
+fn a_cloned_group_is_not_promoted_while_a_blocked_member_is_promoted_elsewhere() {
+    let configuration = "primitive p Stateful op monitor interval=9 role=Promoted on-fail=block; primitive q Stateful; \
+         group g p q; clone ms g meta promotable=true";
+    check(configuration, "p:start,promote,monitor/9 master-p=5 standby=on | p q master-p=5 master-q=5", "");
+}
+
+#[test]
 fn a_blocked_member_keeps_its_cloned_group_promoted() {
     let configuration = "primitive p Stateful; primitive q Stateful op monitor interval=9 role=Promoted on-fail=block; \
          group g p q; clone ms g meta promotable=true; location l ms role=Promoted 500: n2";
@@ -173,6 +194,19 @@ fn a_blocked_member_does_not_displace_another_instance_of_its_group() {
 fn dependents_stop_before_an_instance_whose_probe_has_failed() {
     let configuration = format!("{MS} target-role=Stopped; {FOLLOWER}");
     check(&configuration, "p:probe/1 f", "f stop n1 < p stop n1");
+}
+
+#[test]
+fn a_dependent_clone_stops_before_an_instance_whose_probe_has_failed() {
+    let dependent = "primitive f Dummy; clone d f; colocation c inf: d ms:Promoted; order o Mandatory: ms:promote d:start";
+    check(&format!("{MS} target-role=Stopped; {dependent}"), "p:probe/1 f", "f stop n1 < p stop n1");
+}
+
+#[test]
+fn a_dependent_does_not_start_on_a_node_to_which_its_base_cannot_move() {
+    let configuration = "primitive b Dummy; clone base b meta clone-max=2; location l base -inf: n1; \
+         primitive a Dummy; clone c a; colocation w inf: c base; order o Mandatory: base c";
+    check(configuration, "b a:start,stop/1 | b |", "a start n2");
 }
 
 #[test]
