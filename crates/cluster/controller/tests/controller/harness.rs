@@ -111,18 +111,21 @@ impl Cluster {
             _ => {}
         }
         let exit_code = code.unwrap_or(if call.action == "monitor" { *state } else { 0 });
-        let executor = self.executors.get_mut(node).unwrap();
         if call.action == "start" && call.meta.contains_key("promoted_max") {
-            let name = format!("master-{}", call.resource);
-            let value = Some(if node == "a" { "20" } else { "10" }.to_owned());
-            executor
-                .set_attribute(
-                    AttributeUpdate { name, value, delay_ms: None, is_private: false },
-                    at(self.now_s),
-                )
-                .unwrap();
+            self.set_promotion_score(node, &call.resource, if node == "a" { 20 } else { 10 });
         }
+        let executor = self.executors.get_mut(node).unwrap();
         executor.complete(&call.resource, &Outcome { exit_code, ..Outcome::default() }, at(self.now_s));
+    }
+
+    pub fn set_promotion_score(&mut self, node: &str, resource: &str, score: i32) {
+        let update = AttributeUpdate {
+            name: format!("master-{resource}"),
+            value: Some(score.to_string()),
+            delay_ms: None,
+            is_private: false,
+        };
+        self.executors.get_mut(node).unwrap().set_attribute(update, at(self.now_s)).unwrap();
     }
 
     /// Lets all calls but `hung` succeed until none is left. Returns the rounds of calls other than probes.

@@ -148,3 +148,22 @@ fn nothing_is_promoted_beside_an_instance_that_could_be_neither_demoted_nor_stop
     }
     assert!(!cluster.settle().concat().contains("promote"));
 }
+
+/// Each stop makes `a` the better node, and each start the worse one.
+#[test]
+fn a_move_ends_although_promotion_scores_keep_reversing_it() {
+    let text = "primitive p ocf:test:a\nclone ms p meta promotable=true clone-max=1";
+    let mut cluster = Cluster::new(&format!("{text}\nlocation l ms 15: a"));
+    cluster.settle();
+    cluster.configure(&format!("{text}\nlocation l ms 15: b"));
+    cluster.set_promotion_score("a", "p", 10);
+    let mut calls: Vec<String> = Vec::new();
+    while calls.last().is_none_or(|call| call != "start p on b") {
+        assert!(calls.len() < 100, "the move does not end: {calls:?}");
+        let call = cluster.running().remove(0);
+        cluster.finish(&call, None);
+        cluster.set_promotion_score("a", "p", if call == "stop p on a" { 20 } else { 10 });
+        calls.push(call);
+    }
+    assert_eq!(calls[..3], ["demote p on a", "stop p on a", "start p on a"], "the first change counts");
+}
