@@ -8,6 +8,7 @@ mod dlm_manager;
 mod dlm_midcomms;
 mod dlm_plock;
 mod dlm_resource;
+mod eviction;
 mod leaving;
 mod perfect_cluster;
 mod quorum_rules;

@@ -1,10 +1,10 @@
-//! Nodes on a perfect network, with perfect disks.
+//! Nodes whose network and disks are perfect, except where a test says otherwise.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_engine::{Action, Event, Membership, WriteLease};
-use cluster_format::{Config, NodeId, QuorumRule, ViewId};
+use cluster_engine::{Action, Event, Membership, Witness, WriteLease};
+use cluster_format::{Config, Heartbeat, NodeId, QuorumRule, ViewId, WITNESS};
 use units::Instant;
 
 pub const TOKEN: Duration = Duration::from_secs(1);
@@ -25,7 +25,14 @@ pub struct Cluster {
     pub now: Instant,
     /// Heartbeats from the first to the second are lost.
     pub cuts: Vec<(NodeId, NodeId)>,
+    /// Whether a node's heartbeat to this other node is lost.
+    pub is_lost: fn(&Heartbeat, NodeId) -> bool,
+    /// These nodes save nothing for now.
+    pub stalled_disks: Vec<NodeId>,
     pub nodes: BTreeMap<NodeId, (Membership, WriteLease)>,
+    pub witness: Option<Witness>,
+    /// The nodes that have reported their eviction.
+    pub evicted: BTreeSet<NodeId>,
 }
 
 impl Cluster {
@@ -34,7 +41,16 @@ impl Cluster {
     }
 
     pub fn with(config: Config, running: &[NodeId]) -> Self {
-        let mut cluster = Self { config, now: Instant(1), cuts: Vec::new(), nodes: BTreeMap::new() };
+        let mut cluster = Self {
+            config,
+            now: Instant(1),
+            cuts: Vec::new(),
+            is_lost: |_, _| false,
+            stalled_disks: Vec::new(),
+            nodes: BTreeMap::new(),
+            witness: None,
+            evicted: BTreeSet::new(),
+        };
         running.iter().for_each(|node| cluster.start(*node));
         cluster
     }
@@ -51,29 +67,47 @@ impl Cluster {
             self.now = self.now + Duration::from_micros(1);
             let membership = &mut self.nodes.get_mut(&node).unwrap().0;
             membership.handle(self.now, event, &mut actions);
-            membership.handle(self.now, Event::Persisted(membership.last_write_view()), &mut actions);
+            if !self.stalled_disks.contains(&node) {
+                membership.handle(self.now, Event::Persisted(membership.last_write_view()), &mut actions);
+            }
             for action in actions {
                 match action {
-                    Action::Send(it) => events.extend(
-                        self.nodes
-                            .keys()
-                            .filter(|to| !self.cuts.contains(&(node, **to)))
-                            .map(|to| (*to, Event::Heartbeat(it.clone()))),
-                    ),
+                    Action::Send(it) => {
+                        events.extend(self.ask_witness(&it).map(|reply| (node, Event::Heartbeat(reply))));
+                        events.extend(
+                            self.nodes
+                                .keys()
+                                .filter(|to| !self.cuts.contains(&(node, **to)) && !(self.is_lost)(&it, **to))
+                                .map(|to| (*to, Event::Heartbeat(it.clone()))),
+                        );
+                    }
                     Action::WriteLease(lease) => self.nodes.get_mut(&node).unwrap().1 = lease,
-                    Action::Install { .. } => {}
+                    Action::Install { was_evicted, .. } => self.evicted.extend(was_evicted.then_some(node)),
                 }
             }
         }
     }
 
+    fn ask_witness(&mut self, heartbeat: &Heartbeat) -> Option<Heartbeat> {
+        let node = heartbeat.from.node;
+        let witness = self.witness.as_mut().filter(|_| !self.cuts.contains(&(node, WITNESS)))?;
+        witness
+            .handle_heartbeat(self.now, heartbeat.clone())
+            .filter(|_| !self.cuts.contains(&(WITNESS, node)))
+    }
+
+    /// Lets one heartbeat interval pass.
+    pub fn tick(&mut self) {
+        self.now = self.now + TOKEN / 10;
+        Vec::from_iter(self.nodes.keys().copied())
+            .into_iter()
+            .for_each(|node| self.handle(node, Event::Timeout));
+    }
+
     /// The nodes with a write lease, once nothing changes any more.
     pub fn writers(&mut self) -> Vec<NodeId> {
         for _ in 0..50 {
-            self.now = self.now + TOKEN / 10;
-            Vec::from_iter(self.nodes.keys().copied())
-                .into_iter()
-                .for_each(|node| self.handle(node, Event::Timeout));
+            self.tick();
         }
         self.nodes.iter().filter(|(_, (_, lease))| lease.until > self.now).map(|(node, _)| *node).collect()
     }
