@@ -69,6 +69,8 @@ pub fn pool(settings: &Settings, id: Uuid) -> anyhow::Result<Option<Pool>> {
     let bricks = || volumes.iter().flat_map(|volume| &volume.bricks);
     for (path, read) in stored {
         match read {
+            // A second file for a server, such as an editor's backup, must not give it a second vote.
+            Ok((peer, _)) if peers.iter().any(|known| known.id == peer.id) => {}
             Ok((peer, PEER_IN_CLUSTER)) => peers.push(peer),
             // GlusterFS rejects a peer whose volumes differ. The adoption compares them too.
             Ok((peer, _)) if bricks().any(|brick| brick.server == peer.id) => peers.push(peer),
@@ -143,7 +145,9 @@ pub type PeerFile = (PathBuf, anyhow::Result<(Peer, u32)>);
 
 /// Reads the files in `peers`.
 pub fn peer_files(settings: &Settings) -> Vec<PeerFile> {
-    let paths = files(&settings.directory.join("peers"));
+    let mut paths = files(&settings.directory.join("peers"));
+    // GlusterFS replaces a file through one with this extension, which a power cut can leave behind.
+    paths.retain(|path| path.extension().is_none_or(|extension| extension != "tmp"));
     let parse = |path: &Path| anyhow::Ok(store::read_peer(&read(path)?)?);
     paths.into_iter().map(|path| (path.clone(), parse(&path))).collect()
 }
@@ -274,6 +278,9 @@ mod tests {
         fs::write(peers.join("a"), format!("uuid={joined}\nstate=3\nhostname1=a\n")).expect("written");
         fs::write(peers.join("b"), format!("uuid={rejected}\nstate=6\nhostname1=b\n")).expect("written");
         fs::write(peers.join("c"), "notes").expect("written");
+        fs::copy(peers.join("a"), peers.join("a.bak")).expect("copied");
+        fs::write(peers.join("a.tmp"), "").expect("written");
+        fs::write(peers.join("own"), format!("uuid={own}\nstate=3\nhostname1=own\n")).expect("written");
         let found = pool(&settings, own).expect("a readable store").expect("a pool");
         assert_eq!(found.peers.iter().map(|peer| peer.id).collect::<Vec<Uuid>>(), [own, joined]);
         assert_eq!(peer_problems(&settings, &found).len(), 2);
