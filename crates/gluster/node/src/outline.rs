@@ -1,6 +1,6 @@
 //! Records on a brick's disk those facts about its volume without which its files are misread.
 //!
-//! A configuration that was restored from an old backup can name bricks that have been retired since, lack new ones, or
+//! A configuration from an old backup, or from a server that had missed changes, can name bricks that have been retired since, lack new ones, or
 //! lack sharding. Nothing in it shows that, but the bricks have seen the later version.
 
 use std::fs::File;
@@ -29,6 +29,14 @@ pub struct Outline {
 }
 
 const FILE_NAME: &str = "lockstep-volume";
+
+/// Holds the outline of a definition that was found to be outdated. Its version says nothing once further changes of
+/// options have raised it.
+const OUTDATED_FILE_NAME: &str = "lockstep-volume-outdated";
+
+fn outdated_file_in(directory: &str) -> PathBuf {
+    file_in(directory).with_file_name(OUTDATED_FILE_NAME)
+}
 
 fn file_in(directory: &str) -> PathBuf {
     Path::new(directory).join(INTERNAL_DIR).join(FILE_NAME)
@@ -72,8 +80,28 @@ impl Outline {
     }
 
     fn read(directory: &str) -> Option<Self> {
-        let reader = io::BufReader::new(File::open(file_in(directory)).ok()?.take(FILE_BYTES_MAX));
+        Self::read_file(&file_in(directory))
+    }
+
+    fn read_file(path: &Path) -> Option<Self> {
+        let reader = io::BufReader::new(File::open(path).ok()?.take(FILE_BYTES_MAX));
         serde_json::from_reader(reader).ok()
+    }
+
+    fn write_file(&self, path: &Path) -> io::Result<()> {
+        atomic_file::replace(path, &serde_json::to_vec(self)?, 0o600, Durability::Synced)
+    }
+
+    /// Whether `directory` has seen a later definition of the same volume, which reads the bricks in another way.
+    fn is_outlived_in(&self, directory: &str) -> bool {
+        let Some(stored) = Self::read(directory) else { return false };
+        let is_known_as_outdated = || {
+            Self::read_file(&outdated_file_in(directory))
+                .is_some_and(|outdated| outdated.volume_id == self.volume_id && outdated.agrees_with(self))
+        };
+        stored.volume_id == self.volume_id
+            && !stored.agrees_with(self)
+            && (stored.version > self.version || is_known_as_outdated())
     }
 
     fn paths(&self) -> impl Iterator<Item = &str> {
@@ -98,18 +126,37 @@ impl Outline {
         // A clone or a re-created volume inherits another volume's outline.
         if let Some(stored) = Self::read(&brick.path)
             && stored.volume_id == self.volume_id
-            && (stored.version > self.version || stored.agrees_with(self))
+            && (stored.agrees_with(self) || self.is_outlived_in(&brick.path))
         {
             return Ok(());
         }
-        atomic_file::replace(&file_in(&brick.path), &serde_json::to_vec(self)?, 0o600, Durability::Synced)
+        self.write_file(&file_in(&brick.path))
     }
 }
 
 /// Whether the directory of `brick` has seen a later definition of the same volume, which reads the bricks in another way.
 pub fn has_outlived(volume: &Volume, brick: &Brick) -> bool {
-    Outline::read(&brick.path)
-        .is_some_and(|stored| stored.is_later_than(volume) && !stored.agrees_with(&Outline::of(volume)))
+    Outline::of(volume).is_outlived_in(&brick.path)
+}
+
+/// Records in the directory of `brick` whether it [has outlived](has_outlived) this definition.
+pub fn record_verdict(volume: &Volume, brick: &Brick) -> io::Result<()> {
+    let path = outdated_file_in(&brick.path);
+    if has_outlived(volume, brick) {
+        Outline::of(volume).write_file(&path)
+    } else if path.exists() {
+        std::fs::remove_file(path)
+    } else {
+        Ok(())
+    }
+}
+
+/// Lets the directory of `brick` take any definition of its volume.
+pub fn forget(brick: &Brick) -> io::Result<()> {
+    match std::fs::remove_file(file_in(&brick.path)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 /// Whether a directory has served as a brick of a volume, and has not been told that it has left.
@@ -117,13 +164,27 @@ pub fn is_still_brick(directory: &str) -> bool {
     Outline::read(directory).is_some_and(|stored| stored.paths().any(|path| path == directory))
 }
 
+/// Says what the latest outline that `stored` leads to has instead of the definition `volume`.
+fn describe_outdated(volume: &Volume, brick: &Brick, stored: Outline) -> String {
+    let defined = Outline::of(volume);
+    let latest = stored.latest();
+    let has_same_bricks = latest.volume_id == defined.volume_id && latest.bricks == defined.bricks;
+    let later = if has_same_bricks && latest.is_sharded != defined.is_sharded {
+        format!("{SHARD} {}", if latest.is_sharded { "on" } else { "off" })
+    } else {
+        format!("the bricks {}", latest.bricks.join(" "))
+    };
+    format!(
+        "the definition of volume {} is outdated: {brick} has seen a later one, with {later}",
+        volume.name
+    )
+}
+
 /// Refuses a stored definition of a volume that the directory of one of its local bricks knows to be outdated.
 /// `owner` is the volume id with which that directory is marked.
 pub fn check_definition(volume: &Volume, brick: &Brick, owner: Option<Uuid>) -> Result<(), Refusal> {
-    let defined = Outline::of(volume);
     let Some(stored) = Outline::read(&brick.path) else { return Ok(()) };
-    let is_same_volume = stored.volume_id == defined.volume_id;
-    let is_outdated = if is_same_volume {
+    let is_outdated = if stored.volume_id == volume.id {
         has_outlived(volume, brick)
     } else {
         // The volume has been deleted, and another one made of its directory.
@@ -132,20 +193,26 @@ pub fn check_definition(volume: &Volume, brick: &Brick, owner: Option<Uuid>) -> 
     if !is_outdated {
         return Ok(());
     }
-    let latest = stored.latest();
-    let later =
-        if is_same_volume && latest.bricks == defined.bricks && latest.is_sharded != defined.is_sharded {
-            format!("{SHARD} {}", if latest.is_sharded { "on" } else { "off" })
-        } else {
-            format!("the bricks {}", latest.bricks.join(" "))
-        };
     Refusal::new(format!(
-        "the definition of volume {name} is outdated: {brick} has seen a later one, with {later}. If the other servers have a \
-         later one, run 'gluster volume sync' with one of them. Otherwise restore a later backup. If there is none, move \
-         vols/{name} out of glusterd's working directory on all servers, restart glusterd, adopt the pool, and create the volume \
-         again, with its options, from its latest bricks. Read {INTERNAL_DIR}/{FILE_NAME} in each first: the file with the highest version lists the latest",
+        "{}. If the other servers have a later one, run 'gluster volume sync' with one of them. Otherwise restore a later backup. \
+         If there is none, move vols/{name} out of glusterd's working directory on all servers, restart glusterd, adopt the pool, \
+         and create the volume again, with its options, from its latest bricks. Read {INTERNAL_DIR}/{FILE_NAME} in each first: \
+         the file with the highest version lists the latest",
+        describe_outdated(volume, brick, stored),
         name = volume.name
     ))
+}
+
+/// The same for the definition in the pool's log, which is outdated if a server that had missed changes has founded the pool.
+pub fn check_pools_definition(volume: &Volume, brick: &Brick) -> Result<(), Refusal> {
+    match Outline::read(&brick.path) {
+        Some(stored) if has_outlived(volume, brick) => Refusal::new(format!(
+            "{}. Note the volume's options, stop and delete it, and create it again from its latest bricks. Read \
+             {INTERNAL_DIR}/{FILE_NAME} in each first: the file with the highest version lists the latest",
+            describe_outdated(volume, brick, stored)
+        )),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -292,7 +292,7 @@ codes! {
         "Get glusterd running; see `systemctl status glusterd`.";
     VOLUME_OUTDATED: Critical "volume-outdated"
         "A brick has seen a later definition of its volume than this server has, as after the restore of an old \
-         backup. The server does not start that brick, and the pool cannot be adopted."
+         backup, or after `--force-new-pool` on a server that had missed changes. That brick is not started."
         "Follow the reason, and see 'Restoring all nodes' in the manual's page on backups.";
     VOLUME_BRICK_DOWN: Warning "volume-brick-down"
         "A brick's process is not running, or its server does not answer."

@@ -106,6 +106,7 @@ pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Resu
 
 /// Checks the directory of one of this server's bricks before it starts.
 pub fn check_start(local: &LocalServer, volume: &Volume, brick: &Brick) -> Result<(), Refusal> {
+    crate::outline::check_pools_definition(volume, brick)?;
     let contents =
         Contents::read(local, volume.id, brick).map_err(|error| Refusal(format!("{brick}: {error}")))?;
     check(brick, &contents, Purpose::of_brick_in(volume))

@@ -213,6 +213,7 @@ impl Adoption {
             is_dry_run,
             // A server on which GlusterFS has run since a hand-back has lost its log, but still counts as a voter.
             roster: self.consensus.is_member().then(|| self.membership.roster(None)),
+            accepts_loss: false,
         };
         let mut last = std::io::Error::new(std::io::ErrorKind::NotFound, "its name does not resolve");
         for address in peer.names.iter().flat_map(|name| resolve::addresses(name)) {

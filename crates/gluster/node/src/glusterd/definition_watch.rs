@@ -1,5 +1,5 @@
-//! Compares the definitions of a pool that is not adopted with this server's bricks in the background, so that
-//! `lockstep status` never waits for a disk.
+//! Compares the volumes' definitions with this server's bricks in the background, so that `lockstep status` never waits
+//! for a disk.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use super::consensus::Consensus;
 use super::local_server::LocalServer;
 use super::takeover;
 use super::workers::Wake;
+use crate::outline;
 
 pub struct DefinitionWatch {
     local: Arc<LocalServer>,
@@ -25,16 +26,23 @@ impl DefinitionWatch {
         Self { local, consensus, outdated: Mutex::default() }
     }
 
-    /// Looks at each brick once. The pool's log is never outdated, unlike a store that may come from a backup.
+    /// Looks at each brick once.
     pub fn examine(&self) -> Wake {
+        let check = if self.consensus.is_member() {
+            outline::check_pools_definition
+        } else {
+            takeover::check_definition
+        };
         let mut found = HashMap::new();
-        if !self.consensus.is_member() {
-            for volume in &self.local.pool().volumes {
-                let mut bricks = self.local.bricks(volume);
-                if let Some(refusal) =
-                    bricks.find_map(|brick| takeover::check_definition(volume, brick).err())
-                {
-                    found.insert(volume.id, refusal);
+        for volume in &self.local.pool().volumes {
+            for brick in self.local.bricks(volume) {
+                if let Err(refusal) = check(volume, brick) {
+                    found.entry(volume.id).or_insert(refusal);
+                }
+                if let Err(error) = outline::record_verdict(volume, brick) {
+                    tracing::info!(
+                        "cannot record in {brick} whether its volume's definition is outdated: {error}"
+                    );
                 }
             }
         }

@@ -18,7 +18,7 @@ use super::replicas::DataLoss;
 use super::takeover::{self, volumes_digest};
 use super::workers::Wake;
 use super::{holding, parallel, raft_log_path, resolve};
-use crate::outline::Outline;
+use crate::outline::{self, Outline};
 
 /// The interval at which a server that has lost its state asks its peers to take it back into the pool.
 const RETRY: Duration = Duration::from_secs(3);
@@ -115,6 +115,12 @@ impl Membership {
         if let Some(address) = from {
             self.client.record_address(invitation.from, address.to_canonical());
         }
+        if invitation.accepts_loss
+            && !invitation.is_dry_run
+            && let Err(refusal) = self.forget_outlines(&pool)
+        {
+            return InvitationReply::Refused(refusal);
+        }
         if let Some(address) = from
             && is_voter
             && !invitation.is_dry_run
@@ -135,6 +141,14 @@ impl Membership {
             id: self.local.id,
             caller: name.or(from.map(resolve::host_name)).unwrap_or_default(),
         }
+    }
+
+    /// Lets this server's bricks start with earlier definitions than those of `pool`, which it gives up.
+    fn forget_outlines(&self, pool: &Pool) -> Result<(), Refusal> {
+        for brick in pool.volumes.iter().flat_map(|volume| self.local.bricks(volume)) {
+            outline::forget(brick).map_err(|error| Refusal(format!("{brick}: {error}")))?;
+        }
+        Ok(())
     }
 
     /// Lists the UUIDs of the trusted pool's members and Raft voters, to be sent to a server that is invited
@@ -257,8 +271,9 @@ impl Membership {
             volumes: pool.volumes.iter().map(|volume| (volume.name.clone(), volume.id)).collect(),
             outlines: Vec::new(),
             is_automatic: initiative == Initiative::Daemon,
+            accepts_loss: initiative == Initiative::Administrator(DataLoss::Accepted),
         };
-        if initiative != Initiative::Administrator(DataLoss::Accepted) {
+        if !request.accepts_loss {
             request.outlines = pool.volumes.iter().map(Outline::of).collect();
         }
         for address in resolve::addresses(host) {

@@ -72,6 +72,7 @@ impl PeerAdmin {
         self.check_nothing_is_missed(host, *address, loss)?;
         let invitation = Invitation {
             roster: Some(self.membership.roster(None)),
+            accepts_loss: loss == DataLoss::Accepted,
             ..Invitation::new(self.local.id, self.secret.current())
         };
         let reply = peers::send_invitation(self.client.route(*address), &invitation).map_err(|error| {

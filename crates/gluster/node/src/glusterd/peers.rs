@@ -72,12 +72,15 @@ pub struct Invitation {
     /// has lost its state.
     #[serde(default)]
     pub roster: Option<Roster>,
+    /// The administrator has given up the invited server's later changes of volumes.
+    #[serde(default)]
+    pub accepts_loss: bool,
 }
 
 impl Invitation {
     /// Creates an ordinary invitation, as for `peer probe`, to join the pool of the server `from`.
     pub const fn new(from: Uuid, secret: Secret) -> Self {
-        Self { from, secret, volumes_digest: None, is_dry_run: false, roster: None }
+        Self { from, secret, volumes_digest: None, is_dry_run: false, roster: None, accepts_loss: false }
     }
 }
 
@@ -109,6 +112,9 @@ pub struct RejoinRequest {
     /// No administrator has asked for this. A server with volumes is then taken back only if it has been a voter.
     #[serde(default)]
     pub is_automatic: bool,
+    /// The administrator has given up this server's later changes of volumes. The invitation repeats that.
+    #[serde(default)]
+    pub accepts_loss: bool,
 }
 
 /// The reply to a [`RejoinRequest`].

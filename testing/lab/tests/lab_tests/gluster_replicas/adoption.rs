@@ -109,6 +109,41 @@ fn a_backup_from_before_the_bricks_were_added_again_is_outdated() {
 }
 
 #[test]
+fn a_new_pool_of_a_server_that_had_missed_a_brick_does_not_serve_the_volume() {
+    if !can_run("a_new_pool_of_a_server_that_had_missed_a_brick_does_not_serve_the_volume") {
+        return;
+    }
+    let lab = pool("missed");
+    lab.inside("c", &format!("{STOP_GLUSTERD}; pkill -9 -f '[g]lusterfsd'"));
+    gluster(&lab, "a", "volume replace-brick v c:/bricks/v a:/bricks/new commit force");
+    lab.inside("a", "mount -t glusterfs a:/v /v; echo latest > /v/f; sync /v/f; umount /v");
+    lab.wait_until(TIMEOUT, "b", "grep bricks/new /bricks/v/.glusterfs/lockstep-volume");
+    for server in ["a", "b"] {
+        lab.inside(
+            server,
+            &format!("{STOP_GLUSTERD}; cd /var/lib/glusterd; rm -r lockstep vols; {START_GLUSTERD}"),
+        );
+    }
+    lab.inside("c", &format!("{START_GLUSTERD} --force-new-pool"));
+    lab.wait_until(TIMEOUT, "c", "gluster peer probe a && gluster peer probe b");
+    let is_outdated = "lockstep status > /run/status; grep 'volume v is outdated' /run/status";
+    lab.wait_until(TIMEOUT, "b", is_outdated);
+    lab.wait_until(TIMEOUT, "c", "lockstep status | grep 'CRITICAL.*volume'");
+
+    // Further changes raise the version beyond that of the bricks.
+    for seconds in 21..25 {
+        gluster(&lab, "c", &format!("volume set v network.ping-timeout {seconds}"));
+    }
+    is_refused(&lab, "c", "volume start v force", "these bricks are not running: a:/bricks/v, b:/bricks/v");
+    lab.wait_until(TIMEOUT, "b", is_outdated);
+    gluster(&lab, "c", "volume stop v");
+    gluster(&lab, "c", "volume delete v");
+    gluster(&lab, "c", "volume create v replica 3 a:/bricks/v b:/bricks/v a:/bricks/new force");
+    gluster(&lab, "c", "volume start v");
+    lab.inside("c", "mount -t glusterfs c:/v /v; grep -x latest /v/f");
+}
+
+#[test]
 fn a_minority_with_an_older_store_does_not_take_the_pool() {
     if !can_run("a_minority_with_an_older_store_does_not_take_the_pool") {
         return;

@@ -103,7 +103,8 @@ impl RaftStorage {
         if have < needed {
             return Refusal::new(format!(
                 "a server that has lost its configuration needs it from {needed} of the pool's {voters} servers, and gets it from \
-                 {have}. Start the others. If they are lost for good, run 'glusterd --force-new-pool' on one that is left, and try again"
+                 {have}. Start the others. If they have lost theirs too, restore current backups on all servers with --shared. Without \
+                 those, run 'glusterd --force-new-pool' on one that is left, and try again"
             ));
         }
         // The leader relies on every entry that this server acknowledged, committed or not.

@@ -72,7 +72,7 @@ impl PeerAdmin {
                  and try again"
             ))
         } else {
-            self.invite_back(peer, address, Some(request.token))
+            self.invite_back(peer, address, Some(request.token), request.accepts_loss)
         };
         outcome.map_or_else(RejoinReply::Refused, |()| RejoinReply::Granted)
     }
@@ -81,13 +81,22 @@ impl PeerAdmin {
         matches!(self.client.request(peer.id, &PeerRequest::Ping), Ok(PeerReply::Done))
     }
 
-    fn invite_back(&self, peer: &Peer, address: IpAddr, token: Option<Vec<u8>>) -> Result<(), Refusal> {
+    fn invite_back(
+        &self,
+        peer: &Peer,
+        address: IpAddr,
+        token: Option<Vec<u8>>,
+        accepts_loss: bool,
+    ) -> Result<(), Refusal> {
         let name = peer.name();
         tracing::info!("readmitting {name} at {address}");
         let roster = self.membership.roster(token);
         let is_voter = roster.voters.contains(&peer.id);
-        let invitation =
-            Invitation { roster: Some(roster), ..Invitation::new(self.local.id, self.secret.current()) };
+        let invitation = Invitation {
+            roster: Some(roster),
+            accepts_loss,
+            ..Invitation::new(self.local.id, self.secret.current())
+        };
         match peers::send_invitation(self.client.route(address), &invitation) {
             Ok(InvitationReply::Member { id }) if id == peer.id && is_voter => Ok(()),
             Ok(InvitationReply::Joined { id, .. }) if id == peer.id => self.proposer.admit(peer.clone()),
@@ -154,7 +163,7 @@ impl PeerAdmin {
             )),
             Some((address, reply)) if has_secret || matches!(reply, InvitationReply::Joined { .. }) => {
                 self.check_nothing_is_missed(peer.name(), address, loss)?;
-                self.invite_back(peer, address, None)?;
+                self.invite_back(peer, address, None, loss == DataLoss::Accepted)?;
                 self.await_member(peer.id, peer.name()).map(|()| true)
             }
             _ => Ok(false),

@@ -22,6 +22,7 @@ use crate::glusterd::new_bricks::HealMarker;
 use crate::glusterd::processes::Processes;
 use crate::glusterd::standing::Standing;
 use crate::glusterd::{brick_path, expected_mounts, replicas, snapshots, takeover};
+use crate::outline;
 
 /// The interval between attempts to start a delayed brick.
 const RETRY: Duration = Duration::from_secs(3);
@@ -97,6 +98,13 @@ impl BrickStarter {
         }
     }
 
+    /// A brick can outlast the configuration that has started it. New mounts must not reach it with an earlier one.
+    fn stop_outdated_bricks(&self, volume: &Volume) {
+        for brick in self.local.bricks(volume).filter(|brick| outline::has_outlived(volume, brick)) {
+            self.processes.stop_brick(&volume.name, brick);
+        }
+    }
+
     /// Starts this server's bricks of a volume that are not running. `old` is the volume before `changes`. Unless
     /// `is_replicated`, the volume was read from this server's store, which may be from an old backup.
     pub fn start_bricks(
@@ -110,6 +118,9 @@ impl BrickStarter {
         let force =
             old.is_some() && changes.contains(&Change::Start { volume: volume.name.clone(), force: true });
         let is_spared = |brick: &Brick| old.is_some() && concern_only_others(changes, volume, brick);
+        if is_replicated && changes.is_empty() {
+            self.stop_outdated_bricks(volume);
+        }
         let (running, mut bricks) = self
             .local
             .bricks(volume)
