@@ -81,10 +81,11 @@ impl QuorumRule {
         }
     }
 
-    /// Whether this is a two-node cluster without a witness or a tie breaker. Neither node has quorum alone, so one
+    /// Whether this is a cluster of two equal nodes without a witness or a tie breaker. Neither node has quorum alone, so one
     /// continues only after the other was fenced or left cleanly.
     pub fn is_pair(&self) -> bool {
         self.votes.len() == 2
+            && self.votes.values().min() == self.votes.values().max()
             && self.witness_votes == 0
             && self.tie_breaker.is_none()
             && self.expected_votes() == self.configured_votes()
@@ -114,6 +115,15 @@ impl QuorumRule {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The other node could otherwise fence it after it has written alone, and go on with outdated data.
+    #[test]
+    fn a_node_with_a_quorum_of_its_own_is_not_one_of_a_pair() {
+        let rule = QuorumRule { votes: [(1, 1), (2, 2)].into(), ..QuorumRule::default() };
+        assert!(rule.is_quorum([2]));
+        assert!(!rule.is_pair());
+        assert!(QuorumRule::of_equals(2, 0).is_pair());
+    }
 
     #[test]
     fn of_two_complementary_sets_at_most_one_is_a_quorum_and_a_tie_breaker_leaves_no_tie() {
