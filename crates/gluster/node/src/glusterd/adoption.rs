@@ -156,7 +156,8 @@ impl Adoption {
                 Ok(InvitationReply::Joined { .. }) => self.admit(peer),
                 Ok(InvitationReply::Refused(refusal)) => Err(refusal),
                 Ok(_) => Refusal::new(format!(
-                    "it belongs to another pool. If that is an earlier adoption of this one, stop its glusterd, remove {} \
+                    "it belongs to another pool, or to another adoption of this one. This server may be the outdated one: compare \
+                     'version' in vols/*/info on both. Only on the server with the lower versions, stop glusterd, remove {} \
                      there, and start it again before the sync",
                     raft_log_path(&self.local.settings).display()
                 )),
