@@ -11,14 +11,9 @@ mod sickness;
 
 use std::sync::Arc;
 
-use threads::simulation::Timing;
-
 use crate::Outcome;
-use crate::cluster::DRIFT_PERMILLE;
-use crate::cluster::faults::Faulty;
-use crate::hosts::{self, Layout, Setup, Workload};
+use crate::hosts::{self, DRIFT_PERMILLE, Layout, Setup, Workload};
 use crate::rng::Rng;
-use crate::world::{MS, US};
 use plan::{Fencing, Plan};
 use services::Services;
 
@@ -91,15 +86,11 @@ fn simulate(seed: u64, tracing: bool, has_false_fencing: bool) -> Outcome {
         agents: services.clone(),
         watchdog_timeout: plan.watchdog_timeout,
         drift_permille: DRIFT_PERMILLE,
-        timing: Timing {
-            preemptions_permille: rng.pick(&[10, 50, 200]),
-            switch_ns: rng.pick(&[5 * US, 50 * US, 300 * US]),
-            stall_ns: rng.pick(&[MS, 20 * MS]),
-        },
+        timing: hosts::draw_timing(&mut rng),
     };
     let mut world = World::new(seed, tracing, setup, Site { plan, services, fencings: 0 });
     world.trace(|| format!("{plan:?}"));
-    let fault = crate::catch_panic(|| play(&mut world)).or(world.fault.take());
+    let fault = world.play(play);
     Outcome {
         fault,
         trace_hash: world.trace_hash,
@@ -119,22 +110,7 @@ fn play(world: &mut World) {
     }
 }
 
-fn random_node(world: &mut World) -> usize {
-    world.rng.pick(&world.layout.nodes)
-}
-
 /// The configured nodes apart from one.
 fn others(world: &World, at: usize) -> Vec<usize> {
     world.layout.nodes.iter().copied().filter(|other| *other != at).collect()
-}
-
-fn isolate(world: &mut World, at: usize) {
-    let count = world.machine_count();
-    world.trace(|| format!("{at} is cut off"));
-    world.change_network(|network| {
-        for other in (0..count).filter(|other| *other != at) {
-            network.cut(at, other);
-            network.cut(other, at);
-        }
-    });
 }

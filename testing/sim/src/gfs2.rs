@@ -24,10 +24,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::Outcome;
-use crate::cluster::DRIFT_PERMILLE;
 use crate::hosts::{self, Layout, Setup};
+use crate::hosts::{DRIFT_PERMILLE, NoAgents};
 use crate::rng::Rng;
-use stack::{NoAgents, Stack};
+use stack::Stack;
 
 type World = hosts::World<Stack>;
 
@@ -74,7 +74,7 @@ fn simulate(seed: u64, tracing: bool, drift_permille: u64, scenario: fn(&mut Wor
         timing: stack.site.plan.timing,
     };
     let mut world = World::new(seed, tracing, setup, stack);
-    let fault = crate::catch_panic(|| scenario(&mut world)).or(world.fault.take());
+    let fault = world.play(scenario);
     world.workload.mounts.drain(..).flatten().for_each(|mount| mount.kill(&world.scheduler));
     let requests = world.workload.site.progress().calls;
     (Outcome { fault, trace_hash: world.trace_hash, events: world.events, requests }, world)

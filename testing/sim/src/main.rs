@@ -40,9 +40,9 @@ struct Arguments {
 enum Engine {
     /// Simulates a DRBD resource on two nodes.
     Drbd,
-    /// Membership, write leases and resource management in a cluster of two to seven nodes.
+    /// The cluster daemon on two to seven nodes: its write leases, and random configurations of resources.
     Cluster,
-    /// The whole cluster daemon on two to six nodes, with its threads, disk, fencer and lock manager.
+    /// The cluster daemon of a fixed site, with sick nodes, the lock manager and the advice of the status.
     ClusterDaemon,
     /// Simulates a GFS2 file system that is mounted on several nodes, usually two to five.
     Gfs2,

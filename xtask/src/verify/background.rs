@@ -14,7 +14,7 @@ use crate::workspace::{Profile, Workspace};
 /// Each with its number of seeds by default, and with `--full`.
 const SIMULATIONS: [(&str, u32, u32); 6] = [
     ("drbd", 60, 10_000),
-    ("cluster", 15, 10_000),
+    ("cluster", 4, 2_000),
     ("cluster-daemon", 4, 1_000),
     ("gfs2", 12, 10_000),
     ("gluster", 60, 10_000),

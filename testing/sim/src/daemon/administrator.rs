@@ -2,13 +2,14 @@
 
 use cluster_api::{fencing, membership};
 use cluster_cib::{Element, crm};
-use cluster_manager_api::{Reply, Request};
+use cluster_manager_api::Request;
 use cluster_node::Daemon;
 use conf::Sources;
 use observe::{Condition, Severity};
 
 use super::{World, others};
-use crate::cluster::faults::{Faulty, heal_network};
+use crate::hosts::faults::heal_network;
+use crate::hosts::requests::{manager_status, tell, tell_membership};
 use crate::hosts::{Layout, WITNESS_AT, node_name};
 use crate::world::{MS, S};
 
@@ -144,31 +145,10 @@ pub fn confirm_off(world: &mut World, at: usize, nodes: &[usize]) {
     world.run_for(POLL_NS);
 }
 
-/// Returns why the request was refused, if it was.
-pub fn tell_membership(world: &mut World, at: usize, request: membership::Request) -> Option<String> {
-    let Some(membership::Reply::Refused(why)) =
-        world.ask(at, |daemon| daemon.handle_membership_request(request))
-    else {
-        return None;
-    };
-    world.trace(|| format!("{at} refuses: {why}"));
-    Some(why)
-}
-
-/// The same for the resource manager.
-pub fn tell(world: &mut World, at: usize, request: Request) -> Option<String> {
-    let Some(Reply::Refused(why)) = world.ask(at, |daemon| daemon.handle_resource_request(request)) else {
-        return None;
-    };
-    world.trace(|| format!("{at} refuses: {why}"));
-    Some(why)
-}
-
 /// Like `crm configure`. The change must be accepted.
 pub fn configure(world: &mut World, at: usize, statement: &str) {
     world.trace(|| format!("crm configure {statement}"));
-    let Some(Reply::Status(status)) = world.ask(at, |daemon| daemon.handle_resource_request(Request::Status))
-    else {
+    let Some(status) = manager_status(world, at) else {
         return fail(world, format!("{at} gives no status"));
     };
     let mut cib = Element::parse(&status.cib).expect("the CIB is valid");

@@ -1,16 +1,15 @@
 //! Episodes in which the administrator changes a healthy cluster, which must cause no outage.
 
-use cluster_api::membership::{Reply, Request};
+use cluster_api::membership::Request;
 use cluster_manager_api::{self as manager, Adjustment};
 use cluster_node::RECORD_FORMAT;
 
 use super::administrator::{
-    configure, confirm_off, distribute, expect_service, fail, restart_witness, stop_daemon, tell,
-    tell_membership,
+    configure, confirm_off, distribute, expect_service, fail, restart_witness, stop_daemon,
 };
 use super::plan::Fencing;
-use super::{World, others, random_node};
-use crate::cluster::faults::Faulty;
+use super::{World, others};
+use crate::hosts::requests::{membership_status, tell, tell_membership};
 use crate::hosts::{Layout, WitnessKind, node_name};
 use crate::world::S;
 
@@ -62,8 +61,7 @@ fn reload(world: &mut World, at: usize, layout: Layout) {
 }
 
 fn has_lease(world: &mut World, at: usize) -> bool {
-    let status = world.ask(at, |daemon| daemon.handle_membership_request(Request::Status));
-    matches!(status, Some(Reply::Status(status)) if status.write_lease_ms.is_some())
+    membership_status(world, at).is_some_and(|status| status.write_lease_ms.is_some())
 }
 
 fn renew_witness(world: &mut World) {
@@ -80,7 +78,7 @@ fn renew_witness(world: &mut World) {
 
 fn reload_frozen(world: &mut World, layout: Layout) {
     freeze(world);
-    let at = random_node(world);
+    let at = world.random_node();
     reload(world, at, layout);
 }
 
@@ -113,7 +111,7 @@ fn add_node(world: &mut World) {
 
 /// The node stops or dies, and is dropped or replaced by one with another name.
 fn remove_node(world: &mut World) {
-    let at = random_node(world);
+    let at = world.random_node();
     let rest = others(world, at);
     let is_dead = world.rng.chance(50);
     world.workload.services.protect(&rest, false);
@@ -174,7 +172,7 @@ fn restart_in_maintenance(world: &mut World) {
     if world.workload.plan.has_lock_users {
         return;
     }
-    let at = random_node(world);
+    let at = world.random_node();
     let rest = others(world, at);
     let database = world.workload.services.database_node();
     world.workload.services.protect(&rest, true);
@@ -191,7 +189,7 @@ fn restart_in_maintenance(world: &mut World) {
 }
 
 fn put_in_standby(world: &mut World) {
-    let at = random_node(world);
+    let at = world.random_node();
     let rest = others(world, at);
     world.workload.services.protect(&rest, false);
     for is_on in [true, false] {
@@ -208,8 +206,8 @@ fn put_in_standby(world: &mut World) {
 }
 
 fn fence_on_request(world: &mut World) {
-    let at = random_node(world);
-    let by = random_node(world);
+    let at = world.random_node();
+    let by = world.random_node();
     let rest = others(world, at);
     world.workload.services.protect(&rest, false);
     let refusal = tell(world, by, manager::Request::Fence { node: node_name(at) });

@@ -4,11 +4,11 @@ use cluster_conf::DLM_PORT;
 use cluster_manager_api::Request;
 use cluster_node::Daemon;
 
-use super::{World, random_node};
-use crate::cluster::faults::{
-    Faulty, cut_one_link, cut_one_way, heal_network, packet_loss, partition, pause, power_cut, power_cut_all,
+use super::World;
+use crate::hosts::faults::{
+    cut_one_link, cut_one_way, heal_network, packet_loss, partition, pause, power_cut, power_cut_all,
 };
-use crate::hosts::{DiskFault, Filter, node_name};
+use crate::hosts::{CLUSTER_PORT, DiskFault, Filter, node_name};
 use crate::world::{MS, S};
 
 const STEPS: [fn(&mut World); 18] = [
@@ -47,14 +47,14 @@ pub fn run(world: &mut World) {
 }
 
 fn crash_daemon(world: &mut World) {
-    let at = random_node(world);
+    let at = world.random_node();
     let delay = world.rng.pick(&[100 * MS, 5 * S]);
     world.kill(at);
     world.boot_after(delay, at);
 }
 
 fn restart_daemon(world: &mut World) {
-    let at = random_node(world);
+    let at = world.random_node();
     world.trace(|| format!("the daemon of {at} is told to stop"));
     world.rack.spawn_in_daemon(at, Daemon::leave);
     world.boot_after(10 * S, at);
@@ -68,8 +68,8 @@ fn fail_disk(world: &mut World) {
 }
 
 fn filter_port(world: &mut World) {
-    let at = random_node(world);
-    let port = world.rng.pick(&[super::sickness::CLUSTER_PORT, DLM_PORT]);
+    let at = world.random_node();
+    let port = world.rng.pick(&[CLUSTER_PORT, DLM_PORT]);
     let [drops_incoming, drops_outgoing, drops_local] = [70, 70, 50].map(|percent| world.rng.chance(percent));
     let filter = Filter { at, port, drops_incoming, drops_outgoing, drops_local };
     world.trace(|| format!("{filter:?}"));
@@ -77,8 +77,8 @@ fn filter_port(world: &mut World) {
 }
 
 fn break_connections(world: &mut World) {
-    let at = random_node(world);
-    let port = world.rng.pick(&[super::sickness::CLUSTER_PORT, DLM_PORT]);
+    let at = world.random_node();
+    let port = world.rng.pick(&[CLUSTER_PORT, DLM_PORT]);
     world.sever(at, port);
 }
 
@@ -97,8 +97,8 @@ fn break_devices(world: &mut World) {
 }
 
 fn request_fencing(world: &mut World) {
-    let at = random_node(world);
-    let by = random_node(world);
+    let at = world.random_node();
+    let by = world.random_node();
     world.trace(|| format!("{by} is told to fence {at}"));
     world.rack.spawn_in_daemon(by, move |daemon| {
         _ = daemon.handle_resource_request(Request::Fence { node: node_name(at) })

@@ -4,14 +4,13 @@ use cluster_api::membership::Request;
 use cluster_conf::DLM_PORT;
 use cluster_node::{Daemon, RECORD_FORMAT};
 
-use super::administrator::{configure, expect_service, stop_daemon, tell_membership};
+use super::administrator::{configure, expect_service, stop_daemon};
 use super::plan::Fencing;
-use super::{World, isolate, others, random_node};
-use crate::cluster::faults::Faulty;
-use crate::hosts::{DiskFault, Filter, Layout};
+use super::{World, others};
+use crate::hosts::faults::isolate;
+use crate::hosts::requests::tell_membership;
+use crate::hosts::{CLUSTER_PORT, DiskFault, Filter, Layout};
 use crate::world::S;
-
-pub const CLUSTER_PORT: u16 = 5405;
 
 #[derive(Clone, Copy, Debug)]
 enum Sickness {
@@ -60,7 +59,7 @@ pub fn afflict_one_node(world: &mut World) {
         .services
         .database_node()
         .filter(|_| is_about_database)
-        .unwrap_or_else(|| random_node(world));
+        .unwrap_or_else(|| world.random_node());
     let healthy = others(world, sick);
     world.trace(|| format!("{sick} is {sickness:?}"));
     // Of two nodes that cannot reach each other, either may be taken for the sick one.
@@ -167,7 +166,7 @@ fn restart_with(world: &mut World, at: usize, layout: Layout) {
 
 /// All machines lose power, or stop in order, and only some nodes come back.
 pub fn restart_without_some_nodes(world: &mut World) {
-    let survivor = random_node(world);
+    let survivor = world.random_node();
     let is_orderly = world.rng.chance(30);
     world.trace(|| "the whole cluster goes down".into());
     if is_orderly {

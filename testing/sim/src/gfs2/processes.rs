@@ -14,7 +14,6 @@ use super::mount::supervisor::Supervisor;
 use super::site::Notice;
 use super::stack::{Event, Stack};
 use super::{World, mount};
-use crate::cluster::faults::Faulty;
 use crate::hosts::WorldEvent;
 use crate::rng::Rng;
 use crate::world::{MS, S, US};

@@ -11,8 +11,8 @@ use super::link::{Command, DiskFault, Link};
 use super::mount::LOCKSPACE;
 use super::workload::Kind;
 use super::{World, audit};
-use crate::cluster::faults::{
-    Faulty, cut_one_link, cut_one_way, heal_network, packet_loss, partition, pause, power_cut, power_cut_all,
+use crate::hosts::faults::{
+    cut_one_link, cut_one_way, heal_network, packet_loss, partition, pause, power_cut, power_cut_all,
     random_machine,
 };
 use crate::world::{MS, S};

@@ -2,16 +2,13 @@
 
 use std::sync::Arc;
 
-use cluster_model::{Call, Outcome};
-
 use super::World;
 use super::link::Link;
 use super::locks::LockWatch;
 use super::plan::Plan;
 use super::processes::Mount;
 use super::site::Site;
-use crate::cluster::faults::Faulty;
-use crate::hosts::{Agents, Rack, WITNESS_AT, Workload, WorldEvent};
+use crate::hosts::{WITNESS_AT, Workload, WorldEvent};
 use crate::rng::Rng;
 
 pub enum Event {
@@ -35,15 +32,6 @@ pub struct Stack {
     /// The nodes with an [`Event::Mounts`] in the queue.
     pub mounting: Vec<usize>,
     pub rng: Rng,
-}
-
-/// The cluster manages nothing but its fence device.
-pub struct NoAgents;
-
-impl Agents for NoAgents {
-    fn run(&self, _: &Arc<Rack>, _: usize, call: &Call) -> Outcome {
-        unreachable!("{} is not configured", call.resource)
-    }
 }
 
 impl Stack {

@@ -1,5 +1,6 @@
 //! The contents of a simulated cluster's corosync.conf and key.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::IpAddr;
 
@@ -25,6 +26,12 @@ pub struct Layout {
     pub token_ms: u64,
     /// `None` for the default.
     pub waits_for_all: Option<bool>,
+    /// The nodes whose `quorum_votes` is set.
+    pub votes: BTreeMap<usize, u32>,
+    /// The `auto_tie_breaker_node`, if that is on.
+    pub tie_breaker: Option<&'static str>,
+    /// The `last_man_standing_window`, if that is on.
+    pub standing_window_ms: Option<u64>,
     pub links: u8,
     /// The byte of which the key consists, or `None` without `secauth`.
     pub key: Option<u8>,
@@ -54,6 +61,9 @@ impl Layout {
                 .then(|| if rng.chance(40) { WitnessKind::Disk } else { WitnessKind::Machine }),
             token_ms: rng.pick(&[500, 1000, 1000, 3000]),
             waits_for_all: rng.chance(20).then_some(true),
+            votes: BTreeMap::new(),
+            tie_breaker: None,
+            standing_window_ms: None,
             links: 1,
             key: rng.chance(20).then_some(1),
         }
@@ -64,7 +74,7 @@ impl Layout {
     }
 
     pub fn is_pair(&self) -> bool {
-        self.nodes.len() == 2 && self.witness.is_none()
+        self.nodes.len() == 2 && self.witness.is_none() && self.tie_breaker.is_none() && self.votes.is_empty()
     }
 
     pub fn corosync_conf(&self) -> String {
@@ -77,10 +87,21 @@ impl Layout {
         for &at in &self.nodes {
             line(format!("node {{\nname: {}\nnodeid: {at}", node_name(at)));
             (0..self.links).for_each(|link| line(format!("ring{link}_addr: {}", address(at, link))));
+            if let Some(votes) = self.votes.get(&at) {
+                line(format!("quorum_votes: {votes}"));
+            }
             line("}".to_owned());
         }
         line("}\nquorum {\nprovider: corosync_votequorum".to_owned());
-        self.waits_for_all.into_iter().for_each(|waits| line(format!("wait_for_all: {}", u8::from(waits))));
+        if let Some(waits) = self.waits_for_all {
+            line(format!("wait_for_all: {}", u8::from(waits)));
+        }
+        if let Some(node) = self.tie_breaker {
+            line(format!("auto_tie_breaker: 1\nauto_tie_breaker_node: {node}"));
+        }
+        if let Some(window) = self.standing_window_ms {
+            line(format!("last_man_standing: 1\nlast_man_standing_window: {window}"));
+        }
         line(match self.witness {
             Some(WitnessKind::Machine) => {
                 format!("device {{\nvotes: 1\nnet {{\nhost: {}\n}}\n}}", address(WITNESS_AT, 0))

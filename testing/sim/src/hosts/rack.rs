@@ -25,6 +25,15 @@ pub trait Agents: Send + Sync {
     fn run(&self, rack: &Arc<Rack>, at: usize, call: &Call) -> Outcome;
 }
 
+/// The agents of a cluster without resources.
+pub struct NoAgents;
+
+impl Agents for NoAgents {
+    fn run(&self, _: &Arc<Rack>, _: usize, call: &Call) -> Outcome {
+        unreachable!("{} is not configured", call.resource)
+    }
+}
+
 /// What a task needs the world to do before any other task runs.
 pub enum Notice {
     /// `by` is `None` for the machine's own watchdog.

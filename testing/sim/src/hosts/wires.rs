@@ -8,7 +8,7 @@ use threads::simulation::{Signal, now_ns};
 
 use super::connection::{Connection, End};
 use super::layout::locate;
-use crate::cluster::network::Network;
+use super::network::Network;
 use crate::rng::Rng;
 use crate::shared::Shared;
 use crate::world::US;

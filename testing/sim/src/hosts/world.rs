@@ -17,11 +17,10 @@ use tracing::subscriber::DefaultGuard;
 
 use super::host::SimulatedHost;
 use super::layout::{Layout, WitnessKind, node_name};
+use super::network::Network;
 use super::rack::{Agents, Machine, Notice, PowerSwitch, Rack};
 use super::wires::{Filter, Wires};
 use super::{WITNESS_AT, log, watchdog};
-use crate::cluster::faults::Faulty;
-use crate::cluster::network::Network;
 use crate::queue::Queue;
 use crate::rng::Rng;
 use crate::shared::Shared;
@@ -33,6 +32,9 @@ const KEY_BYTES: usize = 128;
 
 /// No request to a daemon may take longer.
 const REQUEST_NS_MAX: u64 = 300 * S;
+
+/// Longer than any run of a fence agent.
+const FENCING_NS_MAX: u64 = 10 * S;
 
 /// What runs on the machines, beside the daemons.
 pub trait Workload: Sized {
@@ -92,7 +94,8 @@ pub struct World<L: Workload> {
     log: Option<DefaultGuard>,
 }
 
-fn cib_of(configuration: String) -> Element {
+/// The CIB for statements of `crm configure`.
+pub fn cib_of(configuration: String) -> Element {
     let mut sources = Sources::new();
     let file = sources.add("configuration".as_ref(), configuration).expect("the text is small");
     let mut cib = cluster_cib::empty();
@@ -166,6 +169,25 @@ impl<L: Workload> World<L> {
         let settings =
             Settings::read(&mut Sources::new(), &files, Path::new("/")).expect("corosync.conf is valid");
         self.rack.quorum_disk.with(|sector| *sector = LeaseRecord::default().encode(settings.digest()));
+    }
+
+    pub fn random_node(&mut self) -> usize {
+        self.rng.pick(&self.layout.nodes)
+    }
+
+    /// Starts those of `machines` that have no daemon, after their loss has been noticed and fenced. A machine that boots
+    /// faster than that would be fenced again and again.
+    pub fn boot_after_fencing(&mut self, machines: &[usize]) {
+        if machines.iter().any(|at| self.is_used(*at) && !self.has_daemon(*at)) {
+            self.run_for(3 * self.token_ns());
+            self.run_until(FENCING_NS_MAX, |world| !world.rack.is_fencing());
+            machines.iter().for_each(|at| self.boot_after(0, *at));
+        }
+    }
+
+    /// Runs `scenario`, and returns the first failed check or panic.
+    pub fn play(&mut self, scenario: impl FnOnce(&mut Self)) -> Option<String> {
+        crate::catch_panic(|| scenario(self)).or(self.fault.take())
     }
 
     pub fn time(&self) -> u64 {
@@ -255,10 +277,13 @@ impl<L: Workload> World<L> {
         }
     }
 
+    fn is_used(&self, at: usize) -> bool {
+        self.layout.nodes.contains(&at)
+            || at == WITNESS_AT && self.layout.witness == Some(WitnessKind::Machine)
+    }
+
     fn boot(&mut self, at: usize) {
-        let is_used = self.layout.nodes.contains(&at)
-            || at == WITNESS_AT && self.layout.witness == Some(WitnessKind::Machine);
-        if !is_used || self.has_daemon(at) {
+        if !self.is_used(at) || self.has_daemon(at) {
             return;
         }
         self.trace(|| format!("{at} starts"));
@@ -339,45 +364,41 @@ impl<L: Workload> World<L> {
         });
         system.into_iter().for_each(|process| self.scheduler.kill(process));
     }
-}
 
-impl<L: Workload> Faulty for World<L> {
-    fn rng(&mut self) -> &mut Rng {
-        &mut self.rng
-    }
-
-    fn machine_count(&self) -> usize {
+    pub fn machine_count(&self) -> usize {
         self.rack.machine_count()
     }
 
-    fn token_ns(&self) -> u64 {
+    pub fn token_ns(&self) -> u64 {
         self.layout.token_ns()
     }
 
-    fn trace(&self, what: impl FnOnce() -> String) {
+    /// Prints a line with the simulation time, if tracing is on.
+    pub fn trace(&self, what: impl FnOnce() -> String) {
         if self.log.is_some() {
             println!("{:10.3} ms  {}", now_ns() as f64 / 1e6, what());
         }
     }
 
-    fn change_network(&mut self, change: impl FnOnce(&mut Network)) {
+    pub fn change_network(&mut self, change: impl FnOnce(&mut Network)) {
         self.rack.wires.with(|wires| {
             change(&mut wires.network);
             wires.refresh();
         });
     }
 
-    fn power_off(&mut self, at: usize) {
+    pub fn power_off(&mut self, at: usize) {
         self.trace(|| format!("{at} is off"));
         self.end_machine(at);
         L::daemon_stopped(self, at, true);
     }
 
-    fn boot_after(&mut self, in_ns: u64, at: usize) {
+    pub fn boot_after(&mut self, in_ns: u64, at: usize) {
         self.schedule(in_ns, WorldEvent::Boots { at });
     }
 
-    fn pause(&mut self, at: usize, ns: u64) {
+    /// Freezes a machine. Its clock keeps running.
+    pub fn pause(&mut self, at: usize, ns: u64) {
         self.trace(|| format!("{at} is frozen for {} ms", ns / MS));
         self.rack.machine(at, |machine| {
             machine.paused_until = machine.system.map_or(0, |_| now_ns() + ns);

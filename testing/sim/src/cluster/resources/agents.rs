@@ -1,178 +1,68 @@
-//! What really runs on the nodes, and the checks that each agent call must pass.
+//! Runs the daemons' agent calls on the simulated [instances](Instances), and fails the run if one is not allowed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
-use cluster_controller::{limits, primitive_id};
-use cluster_manager_api::Level;
-use cluster_model::{Call, Configuration, Outcome, exit_code};
+use cluster_manager_api::Request;
+use cluster_model::{Call, Configuration, Outcome};
 
-/// An instance from the beginning of its start to the end of its stop.
-#[derive(Clone, Copy, Debug)]
-struct Instance {
-    /// It counts as promoted from the beginning of its promotion to the end of its demotion.
-    level: Level,
-    /// Its monitor fails.
-    is_broken: bool,
-    /// Its migration has succeeded, so only a stop is left to do here.
-    has_left: bool,
+use super::instances::Instances;
+use super::site::Site;
+use crate::hosts::{Agents, Rack, node_name};
+use crate::shared::Shared;
+use crate::world::{MS, S};
+
+pub struct CheckedAgents {
+    pub instances: Shared<Instances>,
+    /// The administrator's changes leave the limits of this first configuration as they are.
+    configuration: Configuration,
+    dependencies: Vec<(String, String, bool)>,
+    calls: Shared<u64>,
 }
 
-#[derive(Default)]
-pub struct Agents {
-    /// By node and resource.
-    instances: BTreeMap<(String, String), Instance>,
-    /// The next call of each of these actions fails, on whatever node.
-    doomed: BTreeSet<&'static str>,
-    /// The source and the target of each migration that has begun, until the source is stopped.
-    migrations: BTreeMap<String, (String, String)>,
+impl CheckedAgents {
+    pub fn new(site: &Site) -> Self {
+        Self {
+            instances: Shared::default(),
+            configuration: site.with_extra().configuration(),
+            dependencies: site.dependencies(),
+            calls: Shared::default(),
+        }
+    }
+
+    pub fn calls(&self) -> u64 {
+        self.calls.with(|calls| *calls)
+    }
 }
 
-impl Agents {
-    pub fn doom(&mut self, action: &'static str) {
-        self.doomed.insert(action);
-    }
+/// The agent of a promotable clone has a promotion score while its instance is active.
+fn update_score(rack: &Rack, at: usize, call: &Call) {
+    let score = match call.action.as_str() {
+        _ if !call.meta.contains_key("promoted_max") => return,
+        "start" => Some(if rack.draw(0, 3) == 0 { 20 } else { 10 }),
+        "stop" => None,
+        _ => return,
+    };
+    let request = Request::Score { resource: call.resource.clone(), score };
+    rack.ask(at, |daemon| daemon.handle_resource_request(request));
+}
 
-    pub fn end_failures(&mut self) {
-        self.doomed.clear();
-    }
-
-    /// Breaks one of the instances, and returns its node and id.
-    pub fn break_instance(&mut self, choice: u64) -> Option<(String, String)> {
-        let count = self.instances.len().max(1) as u64;
-        let (key, instance) = self.instances.iter_mut().nth((choice % count) as usize)?;
-        instance.is_broken = true;
-        Some(key.clone())
-    }
-
-    pub fn power_off(&mut self, node: &str) {
-        self.instances.retain(|(own, _), _| own != node);
-    }
-
-    pub fn level(&self, node: &str, id: &str) -> Level {
-        self.instances
-            .get(&(node.to_owned(), id.to_owned()))
-            .map_or(Level::Stopped, |instance| instance.level)
-    }
-
-    /// The nodes on which instances of a primitive have at least this level.
-    pub fn nodes(&self, primitive: &str, level: Level) -> Vec<&str> {
-        let instances = self
-            .instances
-            .iter()
-            .filter(|((_, id), own)| primitive_id(id) == primitive && own.level >= level);
-        instances.map(|((node, _), _)| node.as_str()).collect()
-    }
-
-    /// Applies the beginning of a call.
-    ///
-    /// # Errors
-    /// What the call violates.
-    pub fn begin(&mut self, node: &str, call: &Call, configuration: &Configuration) -> Result<(), String> {
-        let id = &call.resource;
-        let key = (node.to_owned(), id.to_owned());
-        let level = match call.action.as_str() {
-            "start" | "migrate_from" => Level::Started,
-            "promote" if self.level(node, id) == Level::Stopped => {
-                return Err(format!("{id} is promoted on {node} before its start"));
-            }
-            "promote" => Level::Promoted,
-            "migrate_to" => {
-                self.migrations.insert(id.to_owned(), (node.to_owned(), call.meta["migrate_target"].clone()));
-                return Ok(());
-            }
-            _ => return Ok(()),
-        };
-        let instance =
-            self.instances.entry(key).or_insert(Instance { level, is_broken: false, has_left: false });
-        instance.level = instance.level.max(level);
-        instance.has_left = false;
-        let source =
-            self.migrations.get(id).filter(|(_, target)| call.action == "migrate_from" && target == node);
-        let has_left = |other: &str| {
-            self.instances.get(&(other.to_owned(), id.to_owned())).is_some_and(|own| own.has_left)
-        };
-        let is_other = |other: &str| source.is_none_or(|(source, _)| source != other) && !has_left(other);
-        let mut nodes = self.nodes(primitive_id(id), level);
-        nodes.retain(|other| is_other(other));
-        let Some(limit) =
-            limits(configuration).find(|limit| limit.id == primitive_id(id) && limit.level == level)
-        else {
-            return Ok(());
-        };
-        let copies = self.instances.keys().filter(|(other, own)| own == id && is_other(other)).count();
-        // An active fence device only monitors, so it moves without waiting for fencing.
-        if call.agent.class == "stonith" {
-            return Ok(());
+impl Agents for CheckedAgents {
+    fn run(&self, rack: &Arc<Rack>, at: usize, call: &Call) -> Outcome {
+        let node = node_name(at);
+        self.calls.with(|calls| *calls += 1);
+        let checked = self.instances.with(|instances| {
+            instances.check_order(&node, call, &self.dependencies)?;
+            instances.begin(&node, call, &self.configuration)
+        });
+        if let Err(why) = checked {
+            rack.fail(why);
         }
-        // Pacemaker may start an anonymous instance before the one that it replaces has stopped.
-        let is_limited = level == Level::Promoted
-            || configuration.locate(id).is_some_and(|(own, _)| own.as_clone().is_none());
-        if is_limited && nodes.len() > limit.max || !limit.is_anonymous && copies > 1 {
-            return Err(format!("{id} is {level:?} twice: on {nodes:?}"));
-        }
-        Ok(())
-    }
-
-    /// Checks the beginning of a call against pairs of a base, its dependent, and whether the base must be promoted.
-    ///
-    /// # Errors
-    /// What the call violates.
-    pub fn check_order(
-        &self,
-        node: &str,
-        call: &Call,
-        dependencies: &[(String, String, bool)],
-    ) -> Result<(), String> {
-        let id = primitive_id(&call.resource);
-        for (base, dependent, needs_promoted) in dependencies {
-            let needed = if *needs_promoted { Level::Promoted } else { Level::Started };
-            if call.action == "start" && id == dependent && self.level(node, base) < needed {
-                return Err(format!("{dependent} starts on {node}, where {base} is not {needed:?}"));
-            }
-            let lowers = call.action == "stop" || call.action == "demote" && *needs_promoted;
-            if lowers && id == base && self.nodes(dependent, Level::Started).contains(&node) {
-                return Err(format!("{} of {base} on {node}, where {dependent} is active", call.action));
-            }
-        }
-        Ok(())
-    }
-
-    /// Applies the end of a call.
-    pub fn end(&mut self, node: &str, call: &Call) -> Outcome {
-        let key = (node.to_owned(), call.resource.clone());
-        let is_doomed = self.doomed.remove(call.action.as_str());
-        let exit_code = match (call.action.as_str(), self.instances.get_mut(&key)) {
-            ("notify", _) => exit_code::SUCCESS,
-            ("monitor", None) => exit_code::NOT_RUNNING,
-            (_, instance) if is_doomed => {
-                instance.into_iter().for_each(|instance| instance.is_broken = true);
-                exit_code::GENERIC
-            }
-            ("monitor", Some(Instance { level: Level::Promoted, is_broken: true, .. })) => {
-                exit_code::FAILED_PROMOTED
-            }
-            ("monitor", Some(Instance { is_broken: true, .. })) => exit_code::GENERIC,
-            ("monitor", Some(Instance { level: Level::Promoted, .. })) => exit_code::RUNNING_PROMOTED,
-            ("stop", _) => {
-                self.instances.remove(&key);
-                self.migrations.retain(|id, (source, _)| (&*source, id) != (&key.0, &key.1));
-                exit_code::SUCCESS
-            }
-            ("demote", Some(instance)) => {
-                instance.level = Level::Started;
-                exit_code::SUCCESS
-            }
-            (_, Some(_)) => exit_code::SUCCESS,
-            (_, None) => exit_code::NOT_RUNNING,
-        };
-        let arrival =
-            self.migrations.get(&call.resource).filter(|_| call.action == "migrate_from" && exit_code == 0);
-        if let Some(source) = arrival.and_then(|(source, _)| self.instances.get_mut(&(source.clone(), key.1)))
-        {
-            source.has_left = true;
-        }
-        // The second member of a group can reload.
-        let restart_parameters = primitive_id(&call.resource).ends_with("-1").then(Vec::new);
-        Outcome { exit_code, restart_parameters, ..Outcome::default() }
+        let longest_ns = if rack.draw(0, 100) < 4 { 3 * S } else { 80 * MS };
+        threads::sleep(Duration::from_nanos(rack.draw(MS, longest_ns)));
+        update_score(rack, at, call);
+        let outcome = self.instances.with(|instances| instances.end(&node, call));
+        tracing::debug!("{} {} = {}", call.resource, call.action, outcome.exit_code);
+        outcome
     }
 }

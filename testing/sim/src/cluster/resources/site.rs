@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use cluster_cib::{Reading, crm};
+use cluster_cib::Reading;
 use cluster_model::Configuration;
-use conf::Sources;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use crate::hosts::cib_of;
 use crate::rng::Rng;
+
+/// The primitive that the simulated machines run themselves, without an agent.
+pub const FENCE_DEVICE: &str = "power";
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Kind {
@@ -22,6 +25,7 @@ enum Kind {
 }
 
 /// A top-level resource, with the primitives `NAME-0` and so on.
+#[derive(Clone)]
 struct Service {
     name: String,
     kind: Kind,
@@ -37,6 +41,7 @@ struct Service {
     preferred: Option<String>,
 }
 
+#[derive(Clone)]
 pub struct Site {
     nodes: Vec<String>,
     services: Vec<Service>,
@@ -141,6 +146,11 @@ impl Site {
         }
     }
 
+    /// The site with the primitive that comes and goes.
+    pub fn with_extra(&self) -> Self {
+        Self { has_extra: true, ..self.clone() }
+    }
+
     /// Undoes the changes that keep resources from running.
     pub fn restore(&mut self) {
         self.standby.clear();
@@ -178,8 +188,11 @@ impl Site {
         for (id, node) in (1..).zip(&self.nodes) {
             line(format!("node {id}: {node} attributes standby={}", self.standby.contains(node)));
         }
-        line(format!("property maintenance-mode={} {}", self.is_in_maintenance, self.properties));
-        line("primitive power stonith:fence_sim".to_owned());
+        line(format!(
+            "property dc-deadtime=5s maintenance-mode={} {}",
+            self.is_in_maintenance, self.properties
+        ));
+        line(format!("primitive {FENCE_DEVICE} stonith:fence_sim"));
         if self.has_extra {
             line("primitive extra ocf:sim:agent op monitor interval=2s".to_owned());
         }
@@ -190,11 +203,7 @@ impl Site {
     }
 
     pub fn configuration(&self) -> Configuration {
-        let mut sources = Sources::new();
-        let file = sources.add("site".as_ref(), self.text()).expect("the text is small");
-        let mut cib = cluster_cib::empty();
-        crm::update(&mut cib, crm::read(&sources, file).expect("the syntax is right"))
-            .expect("ids are unique");
+        let cib = cib_of(self.text());
         let Reading { configuration, findings, .. } =
             cluster_cib::read(&cib, &Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC));
         assert!(findings.is_empty(), "the simulated configuration has findings: {findings:?}");
