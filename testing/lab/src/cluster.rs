@@ -103,7 +103,7 @@ pub fn start_corosync(lab: &TestLab, server: &str) {
 pub fn start_pacemaker(lab: &TestLab, server: &str) {
     lab.inside(
         server,
-        "set -e; mkdir -p /var/lib/pacemaker; cd /var/lib/pacemaker; mkdir -p cib cores pengine blackbox /var/log/pacemaker
+        "mkdir -p /var/lib/pacemaker; cd /var/lib/pacemaker; mkdir -p cib cores pengine blackbox /var/log/pacemaker
          chown -R hacluster:haclient . /var/log/pacemaker
          ln -sf /usr/local/bin/lockstep /usr/sbin/fence_openstack
          PATH=/usr/sbin:/usr/bin:/sbin:/bin setsid pacemakerd -f > /var/log/cluster 2>&1 < /dev/null &",

@@ -66,6 +66,12 @@ pub fn has_parent_getattr() -> bool {
     release.split(|letter: char| !letter.is_ascii_digit()).map(|part| part.parse().unwrap_or(0)).lt([7, 3])
 }
 
+/// Makes a script end at its first failed command, so that a fault that was not injected is noticed. The shell exempts
+/// a command that begins with `!` or precedes `&&`, unless that ends the script.
+fn stopping_at_failure(script: &str) -> String {
+    format!("set -e; {script}")
+}
+
 /// A lab with a unique name. Dropping it removes the lab and asserts that nothing is left behind.
 #[derive(Debug)]
 pub struct TestLab {
@@ -197,19 +203,20 @@ impl TestLab {
         self.run("nova", &["ssh", server, words])
     }
 
-    /// Runs a shell command in a server, asserts success, and returns stdout.
+    /// Runs a shell script in a server, asserts that each of its commands succeeds, and returns stdout.
     #[track_caller]
     pub fn inside(&self, server: &str, words: &str) -> String {
-        let result = self.ssh(server, words);
+        let result = self.ssh(server, &stopping_at_failure(words));
         assert_eq!(result.status, 0, "{server}# {words}\n{}{}", result.text(), result.stderr);
         result.text()
     }
 
-    /// Runs a shell command in a server and asserts that it succeeds before the timeout, even if it cannot be
-    /// killed.
+    /// Runs a shell script in a server and asserts that each of its commands succeeds before the timeout, even if it
+    /// cannot be killed.
     #[track_caller]
     pub fn inside_with_timeout(&self, timeout: Duration, server: &str, words: &str) {
-        let mut child = self.command("nova", &["ssh", server, words]).spawn().expect("nova starts");
+        let script = stopping_at_failure(words);
+        let mut child = self.command("nova", &["ssh", server, &script]).spawn().expect("nova starts");
         let end = Instant::now() + timeout;
         let status = loop {
             if let Some(status) = child.try_wait().expect("wait for the child") {

@@ -40,7 +40,7 @@ fn a_stored_unsupported_setting_holds_its_resource_until_it_is_deleted() {
         lab.inside(
             server,
             &format!(
-                "set -e; rm -rf /var/lib/pacemaker; mkdir -p /var/lib/pacemaker/cib /usr/lib/ocf/resource.d/test
+                "rm -rf /var/lib/pacemaker; mkdir -p /var/lib/pacemaker/cib /usr/lib/ocf/resource.d/test
                  echo '{CIB}' > /var/lib/pacemaker/cib/cib.xml
                  cd /usr/lib/ocf/resource.d/test; echo '{AGENT}' > file; chmod +x file
                  printf '#!/bin/sh\\ngrep -q action=monitor && test ! -e /run/broken' > /usr/sbin/fence_test

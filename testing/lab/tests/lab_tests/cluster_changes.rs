@@ -318,7 +318,7 @@ fn the_last_node_standing_goes_on_and_is_fenced_by_a_majority_that_restarts_with
     }
     let advised = advised_command(&lab, "a", "cluster-node-unclean", "c .nodeid 3. may still run");
     lab.wait_until(TIMEOUT, "a", "dlm_tool ls && test -e /run/asked");
-    lab.inside("a", &format!("(dlm_tool join space; touch /run/joined) > /dev/null 2>&1 & sleep 2; ! {RUNS} && ! test -e /run/joined"));
+    lab.inside("a", &format!("(set +e; dlm_tool join space; touch /run/joined) > /dev/null 2>&1 & sleep 2; ! {RUNS} && ! test -e /run/joined"));
     kill(&lab, "c");
     lab.inside("a", &advised);
     lab.wait_until(TIMEOUT, "a", "test -e /run/joined && dlm_tool ls | grep space");

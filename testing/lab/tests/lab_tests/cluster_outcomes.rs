@@ -23,7 +23,7 @@ fn a_service_that_is_added_by_the_manual_starts_only_beside_its_group() {
     let commands = section.split("```").nth(1).unwrap().strip_prefix("sh").unwrap();
     // The cluster has time to act on each command.
     let commands = commands.replace("\ncrm ", "\ncrm -w ").replace("systemd:nginx", "ocf:test:web");
-    lab.inside("a", &format!("set -e; {}", commands.replace("alpha", "a")));
+    lab.inside("a", &commands.replace("alpha", "a"));
     lab.inside("a", "test -e /run/web");
     lab.inside("b", "test ! -e /run/started");
 }

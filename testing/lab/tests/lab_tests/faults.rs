@@ -123,7 +123,7 @@ fn a_killed_server_loses_nothing_that_it_wrote() {
         lab.fault(&["power-on", "a"]);
         assert_eq!(active_faults(&lab), Vec::<String>::new());
         assert_eq!(
-            lab.inside("a", "mount /dev/xvdb /mnt && cat /mnt/x 2>/dev/null; true"),
+            lab.inside("a", "mount /dev/xvdb /mnt && cat /mnt/x 2>/dev/null || true"),
             expected,
             "{fault}"
         );
@@ -320,7 +320,7 @@ while True:
     lab.fault(&["clock", "a", "true"]);
     assert_eq!(active_faults(&lab), Vec::<String>::new());
     assert!(about(0).contains(&ahead_s(&lab, "a", "date +%s")));
-    assert_eq!(lab.inside("a", "env | grep -c -e FAKETIME -e LD_PRELOAD; true").trim(), "0");
+    assert_eq!(lab.inside("a", "env | grep -c -e FAKETIME -e LD_PRELOAD || true").trim(), "0");
 }
 
 #[test]

@@ -46,7 +46,8 @@ fn gluster(lab: &TestLab, server: &str, words: &str) -> String {
 /// Asserts that a `gluster` command fails with `reason`, and leaves the volume and its processes unchanged.
 #[track_caller]
 fn refuses(lab: &TestLab, words: &str, reason: &str) {
-    let state = || lab.inside("a", "gluster volume info v; cat /var/run/gluster/vols/v/*.pid; true");
+    let state =
+        || lab.inside("a", "gluster volume info v || true; cat /var/run/gluster/vols/v/*.pid || true");
     let before = state();
     let output = lab.expect_status("a", &format!("{GLUSTER} {words}"), 1);
     assert!(output.contains(reason), "{words}: {output}");
@@ -65,7 +66,7 @@ fn kill_brick(lab: &TestLab, server: &str, brick: &str) {
 /// Runs `script` in a mount of `v` while the bricks with these last digits are down, and starts them again.
 fn without_bricks(lab: &TestLab, digits: &str, script: &str) {
     lab.inside("a", &format!("pkill -9 -f '[g]lusterfsd.*bricks-[{digits}]'; sleep 1"));
-    lab.inside("a", &format!("set -e; mount -t glusterfs a:/v /v; cd /v; {script}; cd /; umount /v"));
+    lab.inside("a", &format!("mount -t glusterfs a:/v /v; cd /v; {script}; cd /; umount /v"));
     gluster(lab, "a", "volume start v force");
 }
 

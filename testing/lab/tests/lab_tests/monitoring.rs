@@ -71,7 +71,7 @@ fn start_gfs2_on_a_mirror(lab: &TestLab) {
     lab.wait_until(TIMEOUT, "a", "crm status | grep 'Started: . a b'");
     lab.inside(
         "a",
-        "set -e; drbdadm wait-connect r0; drbdadm primary --force r0
+        "drbdadm wait-connect r0; drbdadm primary --force r0
          mkfs.gfs2 -O -K -J 8 -j 1 -t lab:shared -p lock_dlm /dev/drbd0 32768
          mkdir -p /mnt/shared; mount -t gfs2 /dev/drbd0 /mnt/shared",
     );
@@ -83,7 +83,7 @@ fn start_gluster(lab: &TestLab) {
     lab.inside("b", "mkdir -p /bricks && glusterd");
     lab.inside(
         "a",
-        "set -e; mkdir -p /bricks /mnt/www; systemctl start glusterd; gluster peer probe 10.1.0.3
+        "mkdir -p /bricks /mnt/www; systemctl start glusterd; gluster peer probe 10.1.0.3
          gluster --mode=script volume create www replica 2 10.1.0.2:/bricks/www 10.1.0.3:/bricks/www force
          gluster volume create archive 10.1.0.2:/bricks/archive 10.1.0.3:/bricks/archive force
          gluster volume start www; gluster volume start archive; mount -t glusterfs 10.1.0.2:/www /mnt/www",
@@ -99,7 +99,7 @@ fn with_safeguards(lab: &TestLab, check: impl FnOnce()) {
     lab.inside(
         "a",
         &format!(
-            "set -e; for name in docs copy; do gluster volume create $name 10.1.0.2:/bricks/$name force; gluster volume start $name; done
+            "for name in docs copy; do gluster volume create $name 10.1.0.2:/bricks/$name force; gluster volume start $name; done
              gluster volume bitrot docs enable; gluster snapshot schedule docs every 1h keep 1; {session} create force; {session} start"
         ),
     );
@@ -108,7 +108,7 @@ fn with_safeguards(lab: &TestLab, check: impl FnOnce()) {
     lab.inside(
         "a",
         &format!(
-            "set -e; {session} stop; {session} delete; gluster snapshot schedule docs off
+            "{session} stop; {session} delete; gluster snapshot schedule docs off
              gluster snapshot list docs | grep -q 'No snapshots' || gluster --mode=script snapshot delete volume docs
              for name in docs copy; do for verb in stop delete; do gluster --mode=script volume $verb $name; done; done"
         ),

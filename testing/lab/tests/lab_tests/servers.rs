@@ -56,10 +56,10 @@ fn a_server_is_its_own_machine() {
 
     // Orphans are reaped, the root survives a reboot, /tmp and /run do not.
     lab.inside("drbd0", "echo kept > /etc/kept; touch /run/lost; (setsid sleep 0.01 &) ; sleep 0.1");
-    assert_eq!(lab.inside("drbd0", "ps ax -o stat= | grep -c Z; true").trim(), "0");
+    assert_eq!(lab.inside("drbd0", "ps ax -o stat= | grep -c Z || true").trim(), "0");
     let result = lab.ssh("drbd0", "apt-get update && apt-get upgrade -y && reboot");
     assert_eq!(result.status, 0, "{}", result.stderr);
-    assert_eq!(lab.inside("drbd0", "cat /etc/kept; ls /tmp; ls /run | grep lost; true"), "kept\n");
+    assert_eq!(lab.inside("drbd0", "cat /etc/kept; ls /tmp; ls /run | grep lost || true"), "kept\n");
 
     let output = lab.inside("drbd0", "apt-get install drbd8-utils linux-image-extra-virtual -y");
     assert!(output.contains("drbd8-utils is already the newest version."), "{output}");

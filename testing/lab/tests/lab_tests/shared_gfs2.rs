@@ -40,7 +40,7 @@ impl Drop for Disk {
 /// A workload for each node: append to a shared file, and create, rename and remove its own files in a shared
 /// directory.
 const WORK: &str = "cd /clustered; i=0; while [ $i -lt LINES ]; do i=$((i+1)); echo \"$(hostname) $i\" >> log; \
-    echo $i > $(hostname)-$i; mv $(hostname)-$i $(hostname).$i; [ $((i % 3)) = 0 ] && rm $(hostname).$i; done; true";
+    echo $i > $(hostname)-$i; mv $(hostname)-$i $(hostname).$i; if [ $((i % 3)) = 0 ]; then rm $(hostname).$i; fi; done";
 
 #[test]
 fn three_servers_share_a_file_system_and_survive_one() {
@@ -107,7 +107,7 @@ fn three_servers_share_a_file_system_and_survive_one() {
     // A signal cancels a waiting flock(2), whenever it arrives.
     lab.inside(
         "b",
-        "for i in $(seq 50); do timeout 0.00$((i % 9 + 1)) flock /clustered/log true; done; true",
+        "for i in $(seq 50); do timeout 0.00$((i % 9 + 1)) flock /clustered/log true || true; done",
     );
     lab.inside_with_timeout(TIMEOUT, "b", "flock /clustered/log true");
 
@@ -122,8 +122,7 @@ fn three_servers_share_a_file_system_and_survive_one() {
     lab.wait_until(TIMEOUT, "a", "echo last >> /clustered/log && ls /clustered >/dev/null");
     lab.inside("a", "umount /clustered");
     lab.wait_until(TIMEOUT, "a", "dlm_tool ls && ! dlm_tool ls g");
-    let output = lab.inside("a", "/usr/sbin/fsck.gfs2 -n /dev/shared 2>&1; echo status $?");
-    assert!(output.contains("status 0"), "{output}");
+    lab.inside("a", "/usr/sbin/fsck.gfs2 -n /dev/shared");
 
     // The last of three nodes has no quorum: a mount waits for it, and reports that.
     lab.fault(&["power-cut", "a"]);

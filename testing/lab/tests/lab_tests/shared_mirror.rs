@@ -108,7 +108,7 @@ impl Site {
 
     /// Reads /root/`name` on a test server, a log in which each line has a number and a time in nanoseconds.
     fn log(&self, server: &str, name: &str) -> Vec<(u64, u64)> {
-        let text = self.lab.inside(server, &format!("cat /root/{name} 2>/dev/null; true"));
+        let text = self.lab.inside(server, &format!("cat /root/{name} 2>/dev/null || true"));
         let pair = |line: &str| {
             let (number, at) = line.split_once(' ')?;
             Some((number.parse().ok()?, at.parse().ok()?))
@@ -226,6 +226,5 @@ fn two_servers_write_to_one_file_system_whatever_befalls_them() {
     site.wait_until_healthy();
     site.assert_nothing_lost();
     site.both("umount /clustered");
-    let output = lab.inside("drbd0", "/usr/sbin/fsck.gfs2 -n /dev/drbd0 2>&1; echo status $?");
-    assert!(output.contains("status 0"), "{output}");
+    lab.inside("drbd0", "/usr/sbin/fsck.gfs2 -n /dev/drbd0");
 }

@@ -27,7 +27,7 @@ fn boot(lab: &TestLab, name: &str, address: &str) {
     let words = ["boot", "--image", "This system", "--flavor", "2", "--no-public", "--no-service-net"];
     lab.nova(&[&words[..], &["--init", "systemd", "--nic", &nic, name]].concat());
     lab.nova(&["volume-attach", name, name, "/dev/xvdb"]);
-    lab.inside(name, "printf 'n\\np\\n1\\n2048\\n+40M\\nw\\n' | fdisk /dev/xvdb > /dev/null; true");
+    lab.inside(name, "printf 'n\\np\\n1\\n2048\\n+40M\\nw\\n' | fdisk /dev/xvdb > /dev/null || true");
     lab.wait_until(TIMEOUT, name, "test -b /dev/xvdb1");
     let write =
         format!("rm -rf /etc/drbd.d/*.res; umask 077; cat > /etc/drbd.d/r0.res << EOT\n{RESOURCE}EOT");

@@ -56,12 +56,12 @@ fn systemd_runs_a_server() {
     assert_eq!(
         lab.inside(
             "one",
-            "systemctl list-units --state=failed --no-legend; cat /etc/fstab | grep -v ^#; true"
+            "systemctl list-units --state=failed --no-legend; cat /etc/fstab | grep -v ^# || true"
         ),
         ""
     );
     assert_eq!(
-        lab.inside("one", "ls -A /etc/systemd/system/*.wants /etc/rc2.d 2>/dev/null | grep -v :; true"),
+        lab.inside("one", "ls -A /etc/systemd/system/*.wants /etc/rc2.d 2>/dev/null | grep -v : || true"),
         ""
     );
     // Devices and kernel settings belong to the host and are read-only. Network settings belong to the
@@ -173,7 +173,7 @@ fn file_systems_on_a_mirror_end_before_it() {
     lab.inside("one", "truncate -s 40M /small; rm -rf /etc/drbd.d/*.res");
     lab.inside(
         "one",
-        "printf 'n\\np\\n1\\n2048\\n+40M\\nw\\n' | fdisk /dev/xvdb > /dev/null; cat > /etc/drbd.d/r0.res << EOT
+        "printf 'n\\np\\n1\\n2048\\n+40M\\nw\\n' | fdisk /dev/xvdb > /dev/null || true; cat > /etc/drbd.d/r0.res << EOT
 resource r0 {
     protocol C;
     startup { wfc-timeout 1; degr-wfc-timeout 1; outdated-wfc-timeout 1; become-primary-on one; }
@@ -222,7 +222,7 @@ fn originals_stand_first_where_they_are_wanted() {
     assert_eq!(
         lab.inside(
             "theirs",
-            "ls /usr/local/sbin/drbdadm /usr/local/lib/systemd/system/drbd.service 2>/dev/null; true"
+            "ls /usr/local/sbin/drbdadm /usr/local/lib/systemd/system/drbd.service 2>/dev/null || true"
         ),
         ""
     );

@@ -39,7 +39,7 @@ fn cluster(name: &str, running: usize) -> TestLab {
         lab.inside(
             server,
             &format!(
-                "set -e; rm -rf /var/lib/pacemaker; sed -i 's/token: .*/token: 1000/' /etc/corosync/corosync.conf
+                "rm -rf /var/lib/pacemaker; sed -i 's/token: .*/token: 1000/' /etc/corosync/corosync.conf
                  mkdir -p /usr/lib/ocf/resource.d/test; cd /usr/lib/ocf/resource.d/test
                  echo '{AGENT}' > db; echo '{FENCE_AGENT}' > /usr/sbin/fence_test; chmod +x db /usr/sbin/fence_test"
             ),

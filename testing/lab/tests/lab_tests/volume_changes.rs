@@ -74,12 +74,15 @@ fn a_volume_pulled_out_under_power_goes_elsewhere_at_once() {
     assert_ne!(lab.ssh("server", "test -e /dev/xvdb").status, 0, "the node is gone with the disk");
 
     lab.nova(&["volume-attach", "other", "v", "/dev/xvdc"]);
-    lab.inside("other", "e2fsck -fp /dev/xvdc >/dev/null; test $? -le 1 && mount /dev/xvdc /mnt");
+    lab.inside("other", "e2fsck -fp /dev/xvdc >/dev/null || test $? -le 1; mount /dev/xvdc /mnt");
     assert_eq!(lab.inside("other", "cat /mnt/file"), "flushed\n");
     // The old mount gets errors and cannot reach the volume.
     lab.inside("other", "echo new > /mnt/file && sync -f /mnt");
     lab.wait_until(TIMEOUT, "server", "! sh -c 'echo old > /mnt/file && sync /mnt/file'");
-    assert_eq!(lab.inside("other", "echo 3 > /proc/sys/vm/drop_caches 2>/dev/null; cat /mnt/file"), "new\n");
+    assert_eq!(
+        lab.inside("other", "echo 3 > /proc/sys/vm/drop_caches 2>/dev/null || true; cat /mnt/file"),
+        "new\n"
+    );
     // The first server can get another disk under the same name, and reboot.
     lab.nova(&["volume-create", "--display-name", "w", "1"]);
     lab.nova(&["volume-attach", "server", "w", "/dev/xvdb"]);
@@ -118,7 +121,7 @@ fn snapshots_are_of_one_instant() {
     lab.nova(&["volume-create", "--display-name", "copy", "--snapshot-id", "s", "2"]);
     lab.nova_refuses(&["volume-delete", "v"], "is attached");
     lab.nova(&["volume-attach", "server", "copy", "/dev/xvdc"]);
-    lab.inside("server", "e2fsck -fp /dev/xvdc >/dev/null; test $? -le 1 && mount /dev/xvdc /mnt");
+    lab.inside("server", "e2fsck -fp /dev/xvdc >/dev/null || test $? -le 1; mount /dev/xvdc /mnt");
     let numbers = lab.inside("server", "cat /mnt/a /mnt/b; umount /mnt");
     let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|number| number.parse().ok()).collect();
     assert!(matches!(numbers[..], [a, b] if a == b || a == b + 1), "{numbers:?}");

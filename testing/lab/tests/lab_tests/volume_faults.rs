@@ -123,7 +123,7 @@ fn a_disk_that_hangs_stops_nothing_but_what_uses_it() {
     lab.nova(&["reboot", "--hard", "server"]);
     assert!(!cut.wait().expect("it is ours").success());
     lab.fault(&["volume", "v", "heal"]);
-    lab.inside("server", "e2fsck -fp /dev/xvdb >/dev/null; test $? -le 1 && mount /dev/xvdb /mnt");
+    lab.inside("server", "e2fsck -fp /dev/xvdb >/dev/null || test $? -le 1; mount /dev/xvdb /mnt");
     assert_eq!(lab.inside("server", "cat /mnt/file"), "during\n");
     // Remove the lab while requests hang. Dropping it checks for leftovers.
     lab.fault(&["volume", "v", "hang"]);

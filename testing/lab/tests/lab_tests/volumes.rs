@@ -120,7 +120,7 @@ fn power_cut(kind: &str) {
         assert_eq!(lab.inside("server", "cat /etc/kept"), "root\n");
         lab.inside(
             "server",
-            "e2fsck -fp /dev/xvdb >/dev/null; test $? -le 1 && mount -o commit=300 /dev/xvdb /mnt",
+            "e2fsck -fp /dev/xvdb >/dev/null || test $? -le 1; mount -o commit=300 /dev/xvdb /mnt",
         );
         lab.inside("server", "sha256sum -c --quiet /etc/sums");
         let left = lab.inside("server", "ls /mnt");
@@ -174,8 +174,9 @@ fn a_volatile_disk_forgets_what_was_not_flushed() {
     lab.nova(&["reboot", "--hard", "server"]);
     for device in ["xvdb", "xvdc"] {
         let count = |what: &str, skip: u32| -> u32 {
-            let words =
-                format!("dd if=/dev/{device} bs=4k skip={skip} count=16 status=none | grep -ac {what}; true");
+            let words = format!(
+                "dd if=/dev/{device} bs=4k skip={skip} count=16 status=none | grep -ac {what} || true"
+            );
             lab.inside("server", &words).trim().parse().expect("a count")
         };
         assert!(count("flushed", 0) >= 8191, "flushed data is gone from {device}");
@@ -215,7 +216,7 @@ fn acknowledged_records_survive_cuts_in_mid_write() {
             }
             writer.wait().expect("waiting for the child succeeds");
             lab.nova(&["start", "server"]);
-            lab.inside("server", "e2fsck -fp /dev/xvdb >/dev/null; test $? -le 1");
+            lab.inside("server", "e2fsck -fp /dev/xvdb >/dev/null || test $? -le 1");
             let last = lab.inside("server", "mount /dev/xvdb /mnt && tail -n 1 /mnt/log && umount /mnt");
             let last: u32 = last.trim().parse().expect("a number");
             let acknowledged: u32 = acknowledged.parse().expect("a number");

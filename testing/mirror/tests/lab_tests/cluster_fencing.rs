@@ -39,7 +39,7 @@ impl Cluster {
             lab.inside(
                 server,
                 &format!(
-                    "set -e; rm -rf /var/lib/pacemaker; touch /run/fenced
+                    "rm -rf /var/lib/pacemaker; touch /run/fenced
                      sed -i 's/token: .*/token: 1500\\n  token_coefficient: 0/' /etc/corosync/corosync.conf
                      echo '{FENCE_AGENT}' > /usr/sbin/fence_log; chmod +x /usr/sbin/fence_log"
                 ),

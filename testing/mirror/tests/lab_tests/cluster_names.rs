@@ -33,7 +33,7 @@ fn start(test: &'static str, names: &[&str], fencing: &str) -> Pair {
         lab.inside(
             server,
             &format!(
-                "set -e; rm -rf /var/lib/pacemaker; ip address add {address}/24 dev eth0
+                "rm -rf /var/lib/pacemaker; ip address add {address}/24 dev eth0
                  sed -i 's/token: .*/token: 3000/;{renames}' /etc/corosync/corosync.conf"
             ),
         );

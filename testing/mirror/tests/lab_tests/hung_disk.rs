@@ -64,10 +64,10 @@ fn a_primary_without_data_fails_flushes_and_can_be_demoted() {
 fn hang_and_detach(pair: &Pair) {
     let lab = &pair.lab;
     lab.fault(&["volume", "drbd0", "hang"]);
-    lab.inside("drbd0", &format!("({WRITE}; echo $? >/run/written) >/run/said 2>&1 & sleep 1"));
+    lab.inside("drbd0", &format!("(set +e; {WRITE}; echo $? >/run/written) >/run/said 2>&1 & sleep 1"));
     lab.inside("drbd0", "test ! -e /run/written");
     // A normal detach waits for the disk, but does not block a forced one.
-    lab.inside("drbd0", "(drbdadm detach r0; echo $? >/run/detached) >/run/said 2>&1 & sleep 1");
+    lab.inside("drbd0", "(set +e; drbdadm detach r0; echo $? >/run/detached) >/run/said 2>&1 & sleep 1");
     lab.inside_with_timeout(Duration::from_secs(5), "drbd0", "drbdadm detach --force r0");
     lab.wait_until(Duration::from_secs(5), "drbd0", "grep -qx 0 /run/written && grep -qx 0 /run/detached");
     let (connection, roles, disks) = WITHOUT_DISK;

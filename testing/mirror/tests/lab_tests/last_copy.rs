@@ -36,7 +36,7 @@ fn a_bad_sector_costs_only_itself_even_after_a_failover() {
     lab.inside("drbd1", "drbdadm down r0 && drbdadm up r0 && ! drbdadm primary r0");
     lab.inside(
         "drbd1",
-        "lockstep status >/run/status; grep mirror-incomplete /run/status && ! grep -e --force /run/status",
+        "lockstep status >/run/status || true; grep mirror-incomplete /run/status && ! grep -e --force /run/status",
     );
     lab.inside("drbd1", "drbdadm primary --force r0");
     assert_eq!(lab.inside("drbd1", "head -c 4 /dev/drbd0"), "kept");

@@ -23,6 +23,9 @@ fn on_files(test: &'static str) -> Pair {
     pair
 }
 
+/// A node that has refused its peer has no connection to end.
+const RECONNECT: &str = "drbdadm disconnect r0 || true; drbdadm connect r0";
+
 #[test]
 fn another_secret_is_no_peer() {
     if !can_run("another_secret_is_no_peer") {
@@ -53,8 +56,8 @@ fn another_secret_is_no_peer() {
     }
     // With matching secrets, the nodes connect.
     pair.configure(&quick_resource());
-    lab.inside("drbd1", "drbdadm disconnect r0; drbdadm connect r0");
-    lab.inside("drbd0", "drbdadm disconnect r0; drbdadm connect r0");
+    lab.inside("drbd1", RECONNECT);
+    lab.inside("drbd0", RECONNECT);
     pair.await_state("drbd0", "Connected", "Secondary/Secondary", "Inconsistent/Inconsistent");
 }
 
@@ -177,7 +180,7 @@ fn an_attach_that_finds_a_split_brain_fails() {
         "drbd1",
         "drbdadm disconnect r0 && drbdadm primary r0 && drbdadm secondary r0 && drbdadm detach r0",
     );
-    lab.inside("drbd0", "drbdadm disconnect r0; drbdadm connect r0");
+    lab.inside("drbd0", RECONNECT);
     lab.inside("drbd1", "drbdadm connect r0");
     pair.await_state("drbd1", "Connected", "Secondary/Primary", "Diskless/UpToDate");
     let output = lab.expect_status("drbd1", "drbdadm attach r0", 10);

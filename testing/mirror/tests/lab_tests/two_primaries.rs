@@ -174,7 +174,7 @@ fn a_device_that_cannot_be_served_again_fails() {
     lab.inside("drbd1", &format!("kill -STOP $({WORKER})"));
     kill(&pair, &["drbd0"]);
     let write = "dd if=/dev/zero of=/dev/drbd0 bs=4k count=1 oflag=direct";
-    lab.inside("drbd0", &format!("({write}; echo $? > /run/written) >/dev/null 2>&1 &"));
+    lab.inside("drbd0", &format!("(set +e; {write}; echo $? > /run/written) >/dev/null 2>&1 &"));
     // Send the cluster's pre-demote notification. Without it, the device would fail after a minute.
     let notify = "OCF_RESKEY_drbd_resource=r0 OCF_RESKEY_CRM_meta_notify_type=pre \
                   OCF_RESKEY_CRM_meta_notify_operation=demote OCF_RESKEY_CRM_meta_notify_demote_uname=drbd0";

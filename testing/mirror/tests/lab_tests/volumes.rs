@@ -145,7 +145,7 @@ fn two_volumes_and_two_resources() {
     for server in SERVERS {
         let seen = "drbdadm status; drbdsetup status --json; drbdsetup show; drbdsetup show --show-defaults; \
                     drbdsetup events2 --now --statistics; drbdadm -d up all; drbdadm -d adjust all; \
-                    lockstep proc drbd; cat /proc/[0-9]*/cmdline | tr '\\0' ' '; cat /var/log/lockstep/* 2>/dev/null; true";
+                    lockstep proc drbd; cat /proc/[0-9]*/cmdline | tr '\\0' ' '; cat /var/log/lockstep/* 2>/dev/null || true";
         let seen = lab.inside(server, seen);
         assert!(seen.contains("_hidden_") && !seen.contains("dupersupersecret"), "{seen}");
         lab.inside(server, "drbdadm down all");

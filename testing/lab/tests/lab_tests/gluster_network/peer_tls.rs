@@ -90,7 +90,7 @@ fn a_running_pool_gets_requires_and_rotates_certificates() {
     assert!(change_is_visible(&lab, "b"));
     lab.inside(
         "b",
-        "(until test -e /stop; do gluster volume set v user.load $((n = n + 1)); gluster peer status; sleep 0.1; done
+        "(set +e; until test -e /stop; do gluster volume set v user.load $((n = n + 1)); gluster peer status; sleep 0.1; done
           touch /stopped) > /load 2>&1 &",
     );
 

@@ -265,7 +265,7 @@ fn a_former_majority_heals_nothing_into_a_new_pool() {
         let log = "/var/log/glusterfs/glustershd.log";
         lab.wait_until(TIMEOUT, server, &format!("grep 'b:/bricks/v has left the set of a:/bricks/v' {log}"));
     }
-    lab.inside("b", "gluster volume heal v; gluster volume heal v full; sleep 5; ls /v; cat /v/f; true");
+    lab.ssh("b", "gluster volume heal v; gluster volume heal v full; sleep 5; ls /v; cat /v/f");
     let files = |server: &str| lab.inside(server, "cd /bricks/v && grep . *");
     assert_eq!(files("a"), "f:current\nh:current\n");
 
@@ -310,7 +310,8 @@ fn a_bypassed_brick_keeps_the_changes_that_were_given_up() {
         let log = "/var/log/glusterfs/glusterd.log";
         lab.wait_until(TIMEOUT, "b", &format!("grep 'b:/bricks/v cannot be started.*has given up' {log}"));
         lab.wait_until(TIMEOUT, "a", "gluster peer probe b");
-        lab.inside("a", "gluster volume start v force; gluster volume status v | grep 'b:/bricks/v .* N '");
+        lab.ssh("a", "gluster volume start v force");
+        lab.inside("a", "gluster volume status v | grep 'b:/bricks/v .* N '");
         assert_eq!(lab.inside("b", "cd /bricks/v && grep . *"), "f:new\ng:late\n");
 
         lab.inside("b", "mv /bricks/v /bricks/former");

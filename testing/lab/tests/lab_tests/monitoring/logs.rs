@@ -16,7 +16,7 @@ pub fn configure(lab: &TestLab) {
     lab.inside("a", "rm -rf /var/log/glusterfs /var/log/lockstep");
     lab.inside(
         "b",
-        "set -e; rm -rf /var/log/glusterfs; mkdir -p /etc/lockstep /var/log/lockstep
+        "rm -rf /var/log/glusterfs; mkdir -p /etc/lockstep /var/log/lockstep
          mount -t tmpfs -o size=256k,mode=755 log /var/log/lockstep
          printf 'LOCKSTEP_LOG_FORMAT=json\\nLOCKSTEP_LOG_TARGET=file\\n' > /etc/lockstep/log.conf",
     );
