@@ -75,7 +75,7 @@ impl Mutator {
             2 => input.truncate(at),
             3 => {
                 let count = 1 + self.random.below(16);
-                let byte = self.random.next() as u8;
+                let byte = self.random.byte();
                 drop(input.splice(at..at, std::iter::repeat_n(byte, count)));
             }
             4 => self.remove(input),

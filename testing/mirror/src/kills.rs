@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use fastrand::Rng;
 use testing_lab::TestLab;
 
 use crate::load::Load;
 use crate::pair::{Pair, PairOptions};
-use crate::random::SplitMix64;
 
 /// How long the test waits for the next acknowledged write. It is longer than a killed DRBD worker takes to
 /// restart and reconnect to its peer.
@@ -34,8 +34,8 @@ pub enum Death {
 }
 
 /// A random test schedule of SIGKILLs for DRBD workers, two thirds of them on the Primary.
-pub fn kills(rounds: usize, random: &mut SplitMix64) -> Vec<(&'static str, Death)> {
-    (0..rounds).map(|_| (if random.below(3) == 0 { "drbd1" } else { "drbd0" }, Death::Kill)).collect()
+pub fn kills(rounds: usize, random: &mut Rng) -> Vec<(&'static str, Death)> {
+    (0..rounds).map(|_| (if random.u64(..3) == 0 { "drbd1" } else { "drbd0" }, Death::Kill)).collect()
 }
 
 /// Waits until the DRBD worker on a lab server has been replaced, so that its process id differs from
@@ -51,7 +51,7 @@ fn await_successor(lab: &TestLab, server: &str, before: &str) {
 ///
 /// # Panics
 /// If the writer stalls, a record is missing or duplicated, or the disks differ.
-pub fn run(name: &'static str, deaths: &[(&str, Death)], random: &mut SplitMix64, mirror_load: &str) {
+pub fn run(name: &'static str, deaths: &[(&str, Death)], random: &mut Rng, mirror_load: &str) {
     let pair = Pair::mirrored(PairOptions::small(name), mirror_load);
     let lab = &pair.lab;
     lab.inside("drbd0", "mkfs.ext4 -q /dev/drbd0 && mkdir -p /drbd && mount /dev/drbd0 /drbd");
@@ -60,7 +60,7 @@ pub fn run(name: &'static str, deaths: &[(&str, Death)], random: &mut SplitMix64
     for (round, (server, death)) in (1_usize..).zip(deaths) {
         let earlier = deaths[..round - 1].iter().filter(|(other, _)| other == server).count();
         let rests = earlier % KILLS_BEFORE_REST == KILLS_BEFORE_REST - 1;
-        let rest = if rests { REST } else { Duration::from_millis(random.below(400)) };
+        let rest = if rests { REST } else { Duration::from_millis(random.u64(..400)) };
         acknowledged.extend(load.lines_during(rest));
         let worker = lab.inside(server, WORKER);
         let words = match death {

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use fastrand::Rng;
+
 use crate::ledger::Ledger;
 use crate::load::Load;
 use crate::pair::{Pair, PairOptions, SERVERS};
-use crate::random::SplitMix64;
 
 /// How long the power cut test waits for the next acknowledged write. It is longer than DRBD takes to detect
 /// the loss of its peer.
@@ -22,13 +23,10 @@ enum Victim {
 
 /// Chooses which server loses power in each test round. The Primary, the Secondary and both occur equally
 /// often, in random order.
-fn victims(rounds: usize, random: &mut SplitMix64) -> Vec<Victim> {
+fn victims(rounds: usize, random: &mut Rng) -> Vec<Victim> {
     let kinds = [Victim::Primary, Victim::Secondary, Victim::Both];
     let mut victims: Vec<Victim> = kinds.into_iter().cycle().take(rounds).collect();
-    for at in (1..victims.len()).rev() {
-        let with = random.below(at as u64 + 1);
-        victims.swap(at, usize::try_from(with).expect("an index"));
-    }
+    random.shuffle(&mut victims);
     victims
 }
 
@@ -52,18 +50,18 @@ pub struct PowerCuts {
 /// If a write is lost or the disks differ.
 pub fn run(options: PowerCuts, mirror_load: &str) {
     let PowerCuts { name, volume_type, rounds, seed } = options;
-    let mut random = SplitMix64(seed);
+    let mut random = Rng::with_seed(seed);
     let pair = Pair::mirrored(PairOptions { volume_type, ..PairOptions::small(name) }, mirror_load);
     let mut ledger = Ledger::default();
     let mut primary = 0;
     for (round, victim) in (1_u64..).zip(victims(rounds, &mut random)) {
-        let load = |primary: usize, part: u64, random: &mut SplitMix64| {
-            let words = format!("stamps /dev/drbd0 {} {}", random.next_u64(), round << 40 | part << 32);
+        let load = |primary: usize, part: u64, random: &mut Rng| {
+            let words = format!("stamps /dev/drbd0 {} {}", random.u64(..), round << 40 | part << 32);
             Load::start(&pair.lab, SERVERS[primary], &words)
         };
         let mut load_now = load(primary, 0, &mut random);
         let mut lines = load_now.next_lines(ACKNOWLEDGE_TIMEOUT);
-        let time = Duration::from_millis(200 + random.below(1200));
+        let time = Duration::from_millis(200 + random.u64(..1200));
         lines.extend(load_now.lines_during(time));
         let first = SERVERS[primary];
         let second = SERVERS[1 - primary];
@@ -79,14 +77,14 @@ pub fn run(options: PowerCuts, mirror_load: &str) {
                 lines.extend(load_now.next_lines(ACKNOWLEDGE_TIMEOUT));
                 restart(&pair, first);
                 primary = 1 - primary;
-                lines.extend(load_now.lines_during(Duration::from_millis(random.below(600))));
+                lines.extend(load_now.lines_during(Duration::from_millis(random.u64(..600))));
                 lines.extend(load_now.stop());
             }
             Victim::Secondary => {
                 pair.lab.fault(&["power-cut", second]);
-                lines.extend(load_now.lines_during(Duration::from_millis(random.below(2500))));
+                lines.extend(load_now.lines_during(Duration::from_millis(random.u64(..2500))));
                 restart(&pair, second);
-                lines.extend(load_now.lines_during(Duration::from_millis(random.below(600))));
+                lines.extend(load_now.lines_during(Duration::from_millis(random.u64(..600))));
                 lines.extend(load_now.stop());
             }
             Victim::Both => {

@@ -3,7 +3,7 @@
 //! The first 24 bytes are a magic number, the block number and the stamp; the rest is derived from the last
 //! two. A misplaced or torn block can therefore be detected.
 
-use crate::random::SplitMix64;
+use fastrand::Rng;
 
 /// Size of a test block, whose contents identify the write that produced it.
 pub const BLOCK_BYTES: usize = 4096;
@@ -29,10 +29,7 @@ pub enum Found {
 /// If `bytes` is not exactly one block long.
 pub fn fill(bytes: &mut [u8], block: u64, stamp: u64) {
     assert_eq!(bytes.len(), BLOCK_BYTES);
-    let mut random = SplitMix64(block.rotate_left(32) ^ stamp);
-    for word in bytes.as_chunks_mut::<8>().0 {
-        word.copy_from_slice(&random.next_u64().to_le_bytes());
-    }
+    Rng::with_seed(block.rotate_left(32) ^ stamp).fill(bytes);
     for (at, value) in [MAGIC, block, stamp].into_iter().enumerate() {
         bytes[at * 8..at * 8 + 8].copy_from_slice(&value.to_le_bytes());
     }

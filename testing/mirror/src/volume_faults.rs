@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use fastrand::Rng;
+
 use crate::load::Load;
-use crate::random::SplitMix64;
 use crate::volume::{BRICKS, CLIENT, MOUNT, TIMEOUT, Volume};
 
 /// The pgrep(1) pattern for a brick process.
@@ -107,16 +108,16 @@ fn inject(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() 
 /// # Panics
 /// If an fsynced file is missing anywhere, the bricks differ, or the client gets an error while a brick is
 /// up.
-pub fn run(name: &str, image: &str, faults: &[Fault], random: &mut SplitMix64, mirror_load: &str) {
+pub fn run(name: &str, image: &str, faults: &[Fault], random: &mut Rng, mirror_load: &str) {
     let volume = Volume::mounted(name, image, mirror_load);
     let mut acknowledged: Vec<String> = Vec::new();
     for (round, &fault) in (1_u32..).zip(faults) {
-        let server = BRICKS[usize::try_from(random.below(2)).expect("small")];
+        let server = BRICKS[random.usize(..2)];
         let mut load = Load::start(&volume.lab, CLIENT, &format!("files {MOUNT} {}", u64::from(round) << 20));
         let before = acknowledged.len();
         acknowledged.extend(load.next_lines(TIMEOUT));
-        acknowledged.extend(load.lines_during(Duration::from_millis(random.below(1000))));
-        let pause = Duration::from_millis(random.below(1500));
+        acknowledged.extend(load.lines_during(Duration::from_millis(random.u64(..1000))));
+        let pause = Duration::from_millis(random.u64(..1500));
         inject(&volume, fault, server, || {
             acknowledged.extend(load.lines_during(Duration::from_millis(100)));
             acknowledged.extend(load.next_lines(TIMEOUT));

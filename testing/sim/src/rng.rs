@@ -1,25 +1,24 @@
 //! Seeded random numbers. Each concern has its own stream, so that a change to one does not shift the others.
 
-/// A SplitMix64 random number generator.
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
+
+/// The regression seeds depend on the algorithm, and on the reductions to a range.
 #[derive(Clone, Debug)]
-pub struct Rng(u64);
+pub struct Rng(SplitMix64);
 
 impl Rng {
     /// Creates one of a simulation seed's independent random streams. `concern` selects the stream, such as
     /// that for the network or for the disks.
     pub fn new(seed: u64, concern: u64) -> Self {
-        let mut rng = Self(seed ^ concern.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let mut rng = Self(SplitMix64::seed_from_u64(seed ^ concern.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
         rng.next();
         rng
     }
 
     /// Returns 64 random bits.
     pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     /// Returns a number in `0..bound`. `bound` must not be 0.

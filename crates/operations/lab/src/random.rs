@@ -1,17 +1,21 @@
 //! A seeded random number generator, so that the same seed gives the same faults.
 
-/// The SplitMix64 generator (Steele, Lea and Flood, 2014). Every seed is valid.
-#[derive(Clone, Debug)]
-pub struct SplitMix64(pub u64);
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 
-impl SplitMix64 {
+/// The manual promises that a seed gives the same faults in later versions, so the algorithm and the reductions to a
+/// range must not change.
+#[derive(Clone, Debug)]
+pub struct Random(SplitMix64);
+
+impl Random {
+    pub fn new(seed: u64) -> Self {
+        Self(SplitMix64::seed_from_u64(seed))
+    }
+
     /// Returns the next 64 random bits.
     pub fn bits(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     /// Returns a uniform number in `[0, 1)`.

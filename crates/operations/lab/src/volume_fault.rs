@@ -17,7 +17,7 @@ pub use command::{VolumeFaultCommand, run};
 
 use crate::error::{Context, Error, Result};
 use crate::layout::{Lab, LabLock};
-use crate::random::SplitMix64;
+use crate::random::Random;
 use crate::state::{Records, Volume, VolumeKind};
 use crate::store;
 
@@ -197,7 +197,7 @@ fn choose_bit(lab: &Lab, volume: &Volume, range: Option<ByteRange>, seed: u64) -
     }
     let total: u64 = parts.iter().map(|part| part.to - part.from).sum();
     // The generator's first value selects the byte, and its second the bit.
-    let mut random = SplitMix64(seed);
+    let mut random = Random::new(seed);
     let mut offset = random.bits() % total.max(1);
     for part in parts {
         let length = part.to - part.from;

@@ -78,16 +78,10 @@ impl NbdExport {
     fn random_file(&self, name: &str) -> anyhow::Result<PathBuf> {
         let path = self.directory.path().join(name);
         let mut file = File::create(&path)?;
-        let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-        let mut block = Vec::with_capacity(4096);
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut block = [0; 4096];
         for _ in 0..USABLE_BYTES / 4096 {
-            block.clear();
-            while block.len() < 4096 {
-                state ^= state << 13;
-                state ^= state >> 7;
-                state ^= state << 17;
-                block.extend_from_slice(&state.to_le_bytes());
-            }
+            random.fill(&mut block);
             file.write_all(&block)?;
         }
         Ok(path)

@@ -6,9 +6,10 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
+use fastrand::Rng;
 use mirror::kills;
 use mirror::power_cuts::{self, PowerCuts};
-use mirror::random::{SplitMix64, seed};
+use mirror::random::seed;
 use mirror::volume_faults::{self, FAULTS};
 
 /// Inject faults into servers under load, and check every acknowledged write
@@ -64,14 +65,14 @@ fn main() -> ExitCode {
             power_cuts::run(options, &mirror_load);
         }
         What::Kills => {
-            let mut random = SplitMix64(seed);
+            let mut random = Rng::with_seed(seed);
             let deaths = kills::kills(count, &mut random);
             kills::run("campaign", &deaths, &mut random, &mirror_load);
         }
         What::VolumeFaults => {
             let faults: Vec<_> = FAULTS.into_iter().cycle().take(count).collect();
             let image = if originals { "Originals" } else { "This system" };
-            volume_faults::run("campaign", image, &faults, &mut SplitMix64(seed), &mirror_load);
+            volume_faults::run("campaign", image, &faults, &mut Rng::with_seed(seed), &mirror_load);
         }
     }
     println!("{count} rounds with seed {seed} in {:.0} s: nothing was lost", begun.elapsed().as_secs_f64());

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use mirror::random::SplitMix64;
+use fastrand::Rng;
 use mirror::stamp::{BLOCK_BYTES, fill};
 
 const USAGE: &str = "\
@@ -93,7 +93,9 @@ fn stamps(device: &str, seed: u64, first: u64, blocks_max: u64) -> io::Result<()
         let writers: Vec<_> = (0..THREADS)
             .map(|thread| {
                 let next = &next;
-                scope.spawn(move || stamp_slots(file, blocks, thread, SplitMix64(seed ^ thread << 56), next))
+                scope.spawn(move || {
+                    stamp_slots(file, blocks, thread, Rng::with_seed(seed ^ thread << 56), next)
+                })
             })
             .collect();
         writers.into_iter().try_for_each(|writer| writer.join().expect("the writer does not panic"))
@@ -102,21 +104,15 @@ fn stamps(device: &str, seed: u64, first: u64, blocks_max: u64) -> io::Result<()
 
 /// Runs one writer thread of the load generator: writes test blocks at random to the regions of the device
 /// that belong to `thread`, until stdin is closed.
-fn stamp_slots(
-    file: &File,
-    blocks: u64,
-    thread: u64,
-    mut random: SplitMix64,
-    next: &AtomicU64,
-) -> io::Result<()> {
+fn stamp_slots(file: &File, blocks: u64, thread: u64, mut random: Rng, next: &AtomicU64) -> io::Result<()> {
     // O_DIRECT requires block-aligned memory.
     let slot_bytes = SLOT_BLOCKS as usize * BLOCK_BYTES;
     let mut memory = vec![0_u8; slot_bytes + BLOCK_BYTES];
     let aligned = memory.as_ptr().align_offset(BLOCK_BYTES);
     let slots = blocks / SLOT_BLOCKS / THREADS;
     while is_running() {
-        let first = (random.below(slots) * THREADS + thread) * SLOT_BLOCKS;
-        let count = 1 + random.below(SLOT_BLOCKS);
+        let first = (random.u64(..slots) * THREADS + thread) * SLOT_BLOCKS;
+        let count = 1 + random.u64(..SLOT_BLOCKS);
         let stamp = next.fetch_add(1, Ordering::Relaxed);
         let bytes = &mut memory[aligned..aligned + count as usize * BLOCK_BYTES];
         for (block, bytes) in (first..).zip(bytes.as_chunks_mut::<BLOCK_BYTES>().0) {
@@ -124,7 +120,7 @@ fn stamp_slots(
         }
         file.write_all_at(bytes, first * BLOCK_BYTES as u64)?;
         report(&format!("w {first} {count} {stamp}\n"))?;
-        if random.below(WRITES_PER_FLUSH) == 0 {
+        if random.u64(..WRITES_PER_FLUSH) == 0 {
             let number = next.fetch_add(1, Ordering::Relaxed);
             report(&format!("s {number}\n"))?;
             file.sync_data()?;

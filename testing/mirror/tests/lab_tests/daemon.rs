@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use fastrand::Rng;
 use mirror::kills::{self, Death};
 use mirror::pair::{Pair, PairOptions, SERVERS};
-use mirror::random::{SplitMix64, seed};
+use mirror::random::seed;
 use testing_lab::can_run;
 
 const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
@@ -22,7 +23,7 @@ fn the_daemon_dies_under_a_mounted_ext4() {
         ("drbd0", Death::Kill),
         ("drbd1", Death::Upgrade),
     ];
-    let mut random = SplitMix64(seed("the_daemon_dies_under_a_mounted_ext4"));
+    let mut random = Rng::with_seed(seed("the_daemon_dies_under_a_mounted_ext4"));
     kills::run("dies", &deaths, &mut random, MIRROR_LOAD);
 }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::quality::LinkQuality;
-use crate::random::SplitMix64;
+use crate::random::Random;
 
 /// The queue's capacity, about 250 ms at 1 Gbit/s. Further frames are dropped.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
@@ -17,7 +17,7 @@ const RATE_WAIT_MAX: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub struct DelayQueue {
     quality: LinkQuality,
-    random: SplitMix64,
+    random: Random,
     queue: VecDeque<(Duration, Vec<u8>)>,
     queued_bytes: usize,
     /// The time at which the rate limit allows the next frame to start.
@@ -32,7 +32,7 @@ impl DelayQueue {
     pub fn new(quality: LinkQuality, seed: u64) -> Self {
         Self {
             quality,
-            random: SplitMix64(seed),
+            random: Random::new(seed),
             queue: VecDeque::new(),
             queued_bytes: 0,
             free_at: Duration::ZERO,

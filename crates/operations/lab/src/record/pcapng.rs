@@ -1,30 +1,16 @@
-//! A pcapng writer with one interface per file (draft-ietf-opsawg-pcapng).
+//! Writes the frames of one interface as a pcapng file.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
-const SECTION_HEADER: u32 = 0x0A0D_0D0A;
-const INTERFACE_DESCRIPTION: u32 = 1;
-const INTERFACE_STATISTICS: u32 = 5;
-const ENHANCED_PACKET: u32 = 6;
-
-/// Identifies the file's byte order. This writer always uses little-endian.
-const BYTE_ORDER_MAGIC: u32 = 0x1A2B_3C4D;
-
-/// The pcapng link type of Ethernet frames (`LINKTYPE_ETHERNET`).
-const ETHERNET: u16 = 1;
-
-/// The value of the pcapng option `if_tsresol` for timestamps in units of 10^-9 s.
-const NANOSECONDS: u8 = 9;
-
-/// The pcapng option that names the application that wrote the file (`shb_userappl`).
-const SHB_USERAPPL: u16 = 4;
-const IF_NAME: u16 = 2;
-const IF_DESCRIPTION: u16 = 3;
-const IF_TSRESOL: u16 = 9;
-const EPB_FLAGS: u16 = 2;
-const ISB_STARTTIME: u16 = 2;
-const ISB_ENDTIME: u16 = 3;
-const ISB_USRDELIV: u16 = 8;
+use pcap_file::pcapng::blocks::enhanced_packet::{EnhancedPacketBlock, EnhancedPacketOption};
+use pcap_file::pcapng::blocks::interface_description::{
+    InterfaceDescriptionBlock, InterfaceDescriptionOption, InterfaceTsResolution,
+};
+use pcap_file::pcapng::blocks::interface_statistics::{InterfaceStatisticsBlock, InterfaceStatisticsOption};
+use pcap_file::pcapng::blocks::section_header::{SectionHeaderBlock, SectionHeaderOption};
+use pcap_file::pcapng::{PcapNgBlock, PcapNgWriteError, PcapNgWriter};
+use pcap_file::{DataLink, Endianness};
 
 /// A frame's direction from the server's point of view (the low bits of `epb_flags`).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -65,114 +51,92 @@ pub struct Interface<'a> {
     pub frame_bytes_max: u32,
 }
 
-/// Writes the frames captured on one network interface as a pcapng file.
-#[derive(Debug)]
-pub struct Writer<W> {
-    out: W,
-    block: Vec<u8>,
-    written_bytes: u64,
+/// Keeps the kind of an error of the file, such as a full disk.
+fn io_error(error: PcapNgWriteError) -> io::Error {
+    match error {
+        PcapNgWriteError::Io(error) => error,
+        other => io::Error::other(other),
+    }
 }
+
+/// Counts the bytes that pass through it.
+struct Counted<W> {
+    out: W,
+    bytes: u64,
+}
+
+impl<W: Write> Write for Counted<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.out.write(bytes).inspect(|written| self.bytes += *written as u64)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
+pub struct Writer<W: Write>(PcapNgWriter<Counted<W>>);
 
 impl<W: Write> Writer<W> {
     /// Writes the Section Header Block and the Interface Description Block.
     pub fn new(out: W, program: &str, interface: &Interface<'_>) -> io::Result<Self> {
-        let mut writer = Self { out, block: Vec::new(), written_bytes: 0 };
-        writer.block(SECTION_HEADER, |body| {
-            body.extend(BYTE_ORDER_MAGIC.to_le_bytes());
-            // Version 1.0, and a section whose length is not known in advance.
-            body.extend([1, 0, 0, 0]);
-            body.extend(u64::MAX.to_le_bytes());
-            option(body, SHB_USERAPPL, program.as_bytes());
-            end_of_options(body);
-        })?;
-        writer.block(INTERFACE_DESCRIPTION, |body| {
-            body.extend(ETHERNET.to_le_bytes());
-            body.extend([0, 0]);
-            body.extend(interface.frame_bytes_max.to_le_bytes());
-            option(body, IF_NAME, interface.name.as_bytes());
-            option(body, IF_DESCRIPTION, interface.description.as_bytes());
-            option(body, IF_TSRESOL, &[NANOSECONDS]);
-            end_of_options(body);
+        let section = SectionHeaderBlock {
+            endianness: Endianness::Little,
+            options: vec![SectionHeaderOption::UserApplication(program.into())],
+            ..SectionHeaderBlock::default()
+        };
+        let counted = Counted { out, bytes: 0 };
+        let mut writer = Self(PcapNgWriter::with_section_header(counted, section).map_err(io_error)?);
+        writer.block(InterfaceDescriptionBlock {
+            linktype: DataLink::ETHERNET,
+            snaplen: interface.frame_bytes_max,
+            options: vec![
+                InterfaceDescriptionOption::IfName(interface.name.into()),
+                InterfaceDescriptionOption::IfDescription(interface.description.into()),
+                InterfaceDescriptionOption::IfTsResol(InterfaceTsResolution::NANO),
+            ],
         })?;
         Ok(writer)
     }
 
-    /// Writes a frame as an Enhanced Packet Block.
     pub fn frame(&mut self, frame: &Frame<'_>) -> io::Result<()> {
-        self.block(ENHANCED_PACKET, |body| {
-            body.extend([0; 4]);
-            timestamp(body, frame.at_unix_ns);
-            body.extend((frame.bytes.len() as u32).to_le_bytes());
-            body.extend(frame.wire_bytes.to_le_bytes());
-            padded(body, frame.bytes);
-            option(body, EPB_FLAGS, &frame.direction.flags().to_le_bytes());
-            end_of_options(body);
+        self.block(EnhancedPacketBlock {
+            interface_id: 0,
+            timestamp: Duration::from_nanos(frame.at_unix_ns),
+            original_len: frame.wire_bytes,
+            data: frame.bytes.into(),
+            options: vec![EnhancedPacketOption::Flags(frame.direction.flags())],
         })
     }
 
     /// Writes the Interface Statistics Block and flushes.
     pub fn finish(&mut self, begin_unix_ns: u64, end_unix_ns: u64, frames: u64) -> io::Result<()> {
-        self.block(INTERFACE_STATISTICS, |body| {
-            body.extend([0; 4]);
-            timestamp(body, end_unix_ns);
-            for (code, at) in [(ISB_STARTTIME, begin_unix_ns), (ISB_ENDTIME, end_unix_ns)] {
-                let mut value = Vec::new();
-                timestamp(&mut value, at);
-                option(body, code, &value);
-            }
-            option(body, ISB_USRDELIV, &frames.to_le_bytes());
-            end_of_options(body);
+        let end = Duration::from_nanos(end_unix_ns);
+        self.block(InterfaceStatisticsBlock {
+            interface_id: 0,
+            timestamp: end,
+            options: vec![
+                InterfaceStatisticsOption::IsbStartTime(Duration::from_nanos(begin_unix_ns)),
+                InterfaceStatisticsOption::IsbEndTime(end),
+                InterfaceStatisticsOption::IsbUsrDeliv(frames),
+            ],
         })?;
         self.flush()
     }
 
     /// Flushes the output, which then ends on a block boundary.
     pub fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
+        self.0.get_mut().flush()
     }
 
     /// Returns the file's size so far, including buffered output.
     pub fn written_bytes(&self) -> u64 {
-        self.written_bytes
+        self.0.get_ref().bytes
     }
 
-    /// Writes a pcapng block: its type `kind`, its length, the body that `fill` produces, and the length
-    /// again.
-    fn block(&mut self, kind: u32, fill: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
-        self.block.clear();
-        self.block.extend(kind.to_le_bytes());
-        self.block.extend([0; 4]);
-        fill(&mut self.block);
-        let length = (self.block.len() as u32 + 4).to_le_bytes();
-        self.block[4..8].copy_from_slice(&length);
-        self.block.extend(length);
-        self.written_bytes += self.block.len() as u64;
-        self.out.write_all(&self.block)
+    fn block<'a>(&mut self, block: impl PcapNgBlock<'a>) -> io::Result<()> {
+        self.0.write_pcapng_block(block).map(drop).map_err(io_error)
     }
-}
-
-/// Appends a timestamp as two 32-bit halves, the high one first.
-fn timestamp(body: &mut Vec<u8>, at_unix_ns: u64) {
-    body.extend(((at_unix_ns >> 32) as u32).to_le_bytes());
-    body.extend((at_unix_ns as u32).to_le_bytes());
-}
-
-/// Appends `bytes`, padded with zeros to a multiple of four.
-fn padded(body: &mut Vec<u8>, bytes: &[u8]) {
-    body.extend(bytes);
-    body.resize(body.len().next_multiple_of(4), 0);
-}
-
-fn option(body: &mut Vec<u8>, code: u16, value: &[u8]) {
-    // Truncate a value that does not fit the 16-bit length field.
-    let value = &value[..value.len().min(usize::from(u16::MAX))];
-    body.extend(code.to_le_bytes());
-    body.extend((value.len() as u16).to_le_bytes());
-    padded(body, value);
-}
-
-fn end_of_options(body: &mut Vec<u8>) {
-    body.extend([0; 4]);
 }
 
 #[cfg(test)]
@@ -206,8 +170,8 @@ mod tests {
             writer.frame(&Frame { at_unix_ns, direction, wire_bytes: 9, bytes }).expect("a Vec takes all");
         }
         writer.finish(at_unix_ns, at_unix_ns + 1, 2).expect("a Vec takes all");
-        let blocks = blocks(&writer.out);
-        assert_eq!(writer.written_bytes(), writer.out.len() as u64);
+        let blocks = blocks(&writer.0.get_ref().out);
+        assert_eq!(writer.written_bytes(), writer.0.get_ref().out.len() as u64);
         assert_eq!(blocks.iter().map(|(kind, _)| *kind).collect::<Vec<_>>(), [0x0A0D_0D0A, 1, 6, 6, 5]);
         assert_eq!(blocks[0].1[..4], [0x4D, 0x3C, 0x2B, 0x1A]);
         let expected = [

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::error::{LineError, STEPS_MAX, ScriptError};
 use super::parser::{self, Entry, Item, Script, Span};
 use crate::fault::command::Fault;
-use crate::random::SplitMix64;
+use crate::random::Random;
 
 /// One fault of a scenario, with its scheduled time.
 #[derive(Clone, Debug, Serialize)]
@@ -39,7 +39,7 @@ pub struct Plan {
 /// # Errors
 /// If the schedule would have too many faults.
 pub fn plan(script: &Script, seed: u64) -> Result<Plan, LineError> {
-    let mut planner = Planner { random: SplitMix64(seed), steps: Vec::new() };
+    let mut planner = Planner { random: Random::new(seed), steps: Vec::new() };
     for item in &script.items {
         match item {
             Item::Once(entry) => planner.step(Duration::ZERO, entry)?,
@@ -61,7 +61,7 @@ pub fn plan(script: &Script, seed: u64) -> Result<Plan, LineError> {
 /// Builds a scenario's schedule of faults. Draws random values in file order, so that a line's times depend
 /// only on the lines before it.
 struct Planner {
-    random: SplitMix64,
+    random: Random,
     steps: Vec<Step>,
 }
 

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use crate::random::SplitMix64;
+use crate::random::Random;
 
 /// The capacity of a virtual disk's simulated write cache. Exceeding it flushes the cache, as a real disk's
 /// cache is finite too.
@@ -27,14 +27,14 @@ struct Write {
 pub struct WriteCache {
     writes: Vec<Write>,
     bytes: usize,
-    random: SplitMix64,
+    random: Random,
 }
 
 impl WriteCache {
     /// Creates an empty simulated disk write cache. `seed` selects which unflushed writes a simulated power
     /// cut loses.
     pub fn new(seed: u64) -> Self {
-        Self { writes: Vec::new(), bytes: 0, random: SplitMix64(seed) }
+        Self { writes: Vec::new(), bytes: 0, random: Random::new(seed) }
     }
 
     /// Writes `bytes` to a virtual disk's backing file, and remembers the overwritten data so that a

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use mirror::random::{self, SplitMix64};
+use fastrand::Rng;
+use mirror::random;
 
 use super::load::Writes;
 use super::reconnect::ordered;
@@ -88,7 +89,7 @@ fn on_both(nodes: &mut [PairNode; 2], script: &str) -> anyhow::Result<()> {
 
 /// After each cut, the disks must be equal and have every write that is owed.
 pub fn under_load(table: &mut Testbed, victim: Victim) -> anyhow::Result<()> {
-    let mut random = SplitMix64(random::seed("power-cuts"));
+    let mut random = Rng::with_seed(random::seed("power-cuts"));
     let mut nodes = [
         table.start_node(Host::First, MIXED[0], &CONFIG)?,
         table.start_node(Host::Second, MIXED[1], &CONFIG)?,
@@ -100,7 +101,7 @@ pub fn under_load(table: &mut Testbed, victim: Victim) -> anyhow::Result<()> {
     let mut writes = Writes::default();
     for round in 1..=ROUNDS {
         await_in_sync(&mut nodes)?;
-        nodes = cut(table, nodes, victim, &mut writes, Duration::from_millis(500 + random.below(2500)))?;
+        nodes = cut(table, nodes, victim, &mut writes, Duration::from_millis(500 + random.u64(..2500)))?;
         await_in_sync(&mut nodes)?;
         on_both(&mut nodes, "drbdadm down r0 && sync")?;
         let disk = table.content(Host::Second)?;

@@ -17,19 +17,6 @@ const FILES: u64 = 8;
 /// The size limit of one random write of the test workload, in bytes.
 const WRITTEN_MAX: u64 = 40_000;
 
-/// A deterministic pseudo-random generator (splitmix64).
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut x = self.0;
-        x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (x ^ (x >> 31)) % sides
-    }
-}
-
 /// Creates, writes, reads, renames and removes files in shared directories from many threads, and increments
 /// a shared counter under flock(2).
 pub fn mixed(root: &Path) -> anyhow::Result<()> {
@@ -57,23 +44,23 @@ pub fn mixed(root: &Path) -> anyhow::Result<()> {
 /// Runs one workload thread's random file operations, and returns how often the thread incremented the shared
 /// counter file.
 fn run_thread(thread: u64, directories: &[std::path::PathBuf; 2], counter: &Path) -> anyhow::Result<u64> {
-    let mut dice = Dice(thread);
+    let mut dice = fastrand::Rng::with_seed(thread);
     let mut known: BTreeMap<u64, (usize, Vec<u8>)> = BTreeMap::new();
     let mut counted = 0;
     let path = |directory: usize, file: u64| directories[directory].join(format!("{thread}-{file}"));
     for step in 0..STEPS {
-        let file = dice.roll(FILES);
-        let what = dice.roll(10);
+        let file = dice.u64(..FILES);
+        let what = dice.u64(..10);
         match known.get_mut(&file) {
             None => {
-                let directory = dice.roll(2) as usize;
-                let content = vec![step as u8; dice.roll(WRITTEN_MAX) as usize];
+                let directory = dice.usize(..2);
+                let content = vec![step as u8; dice.u64(..WRITTEN_MAX) as usize];
                 File::create_new(path(directory, file))?.write_all(&content)?;
                 known.insert(file, (directory, content));
             }
             Some((directory, content)) if what < 4 => {
-                let at = dice.roll(content.len() as u64 + 1) as usize;
-                let new = vec![step as u8 ^ 0x80; dice.roll(WRITTEN_MAX / 4) as usize];
+                let at = dice.usize(..=content.len());
+                let new = vec![step as u8 ^ 0x80; dice.u64(..WRITTEN_MAX / 4) as usize];
                 let mut open = OpenOptions::new().write(true).open(path(*directory, file))?;
                 open.seek(SeekFrom::Start(at as u64))?;
                 open.write_all(&new)?;
@@ -94,7 +81,7 @@ fn run_thread(thread: u64, directories: &[std::path::PathBuf; 2], counter: &Path
                 known.remove(&file);
             }
         }
-        if dice.roll(8) == 0 {
+        if dice.u64(..8) == 0 {
             increment(counter)?;
             counted += 1;
         }

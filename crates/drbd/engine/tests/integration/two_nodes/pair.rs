@@ -14,6 +14,8 @@ use drbd_engine::{Instant, Resource};
 use drbd_format::meta::MetaFlags;
 use drbd_format::names::{ConnectionState as C, DiskState as D};
 use drbd_format::wire::{Agreed, Packet};
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 use units::SectorRange;
 
 use crate::two_nodes::durable::Durable;
@@ -25,15 +27,15 @@ pub const DISK_BYTES: u64 = 9 << 20;
 /// packet, given the test's 9 MiB disks.
 const ACTIONS_MAX: usize = 10_000;
 
-/// A SplitMix64 random number generator.
-pub struct Rng(u64);
+pub struct Rng(SplitMix64);
 
 impl Rng {
+    fn new(seed: u64) -> Self {
+        Self(SplitMix64::seed_from_u64(seed))
+    }
+
     pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     pub fn below(&mut self, n: usize) -> usize {
@@ -123,14 +125,14 @@ impl Pair {
         al_extents: u32,
     ) -> Self {
         let node = |n: u64| {
-            let mut stream = Rng(seed ^ (n << 32));
+            let mut stream = Rng::new(seed ^ (n << 32));
             let entropy = Box::new(move |bytes: &mut [u8]| bytes.fill_with(|| stream.next() as u8));
             let mut engine = Resource::new("r0", entropy);
             assert!((0..volumes).all(|volume| engine.add_volume(volume, volume.into())));
             Node { engine, due: VecDeque::new(), data: None, meta: None, closed: 0, timer: OnceCell::new() }
         };
         let nodes = [node(1), node(2)];
-        let rng = Rng(seed);
+        let rng = Rng::new(seed);
         let now = Instant(0);
         let agreed = Agreed::NOTHING;
         let mut pair = Self {
