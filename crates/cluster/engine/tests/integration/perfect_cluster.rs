@@ -27,7 +27,7 @@ pub struct Cluster {
     pub cuts: Vec<(NodeId, NodeId)>,
     /// Whether a node's heartbeat to this other node is lost.
     pub is_lost: fn(&Heartbeat, NodeId) -> bool,
-    /// These nodes save nothing for now.
+    /// The disks of these nodes are stalled, so they save no view.
     pub stalled_disks: Vec<NodeId>,
     pub nodes: BTreeMap<NodeId, (Membership, WriteLease)>,
     pub witness: Option<Witness>,
