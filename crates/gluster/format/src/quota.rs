@@ -49,6 +49,11 @@ pub fn versioned(name: &str, version: u32) -> String {
     if version == 0 { name.to_owned() } else { format!("{name}.{version}") }
 }
 
+/// The version in the name of a stored quota xattr. `None` for another xattr, or one without a version.
+pub fn version_of(stored_name: &str) -> Option<u32> {
+    stored_name.strip_prefix(PREFIX)?.rsplit_once('.')?.1.parse().ok()
+}
+
 /// The name of the xattr with the [`Usage`] that an inode has added to the [`SIZE`] of `parent`.
 pub fn contribution(parent: &Gfid, version: u32) -> String {
     versioned(&format!("{PREFIX}.{}.contri", Uuid::from_bytes(*parent)), version)
@@ -188,5 +193,6 @@ mod tests {
         assert_eq!(versioned(SIZE, 0), SIZE);
         let name = "trusted.glusterfs.quota.00000000-0000-0000-0000-000000000001.contri.2";
         assert_eq!(contribution(&crate::ROOT, 2), name);
+        assert_eq!([name, SIZE, "user.size.3"].map(version_of), [Some(2), None, None]);
     }
 }

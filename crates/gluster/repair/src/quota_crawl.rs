@@ -52,7 +52,6 @@ impl QuotaCrawl {
         }
         let healed = if self == Self::Count { volume.heal_root_limits().await } else { Ok(()) };
         let brick = HealerClient::new(volume.transport(), number);
-        self.visit(&brick, ROOT).await?;
         let mut directories = vec![ROOT];
         let mut visited = 1;
         while let Some(parent) = directories.pop() {
@@ -77,6 +76,8 @@ impl QuotaCrawl {
                 }
             }
         }
+        // The root is cleaned last, because `volume create` learns from it which xattrs a former brick may have.
+        self.visit(&brick, ROOT).await?;
         healed.map(|()| visited)
     }
 }

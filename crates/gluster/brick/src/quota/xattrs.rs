@@ -112,7 +112,7 @@ impl QuotaXattrs {
             if name.starts_with(quota::PARENT_PREFIX) {
                 return policy.counts_parents;
             }
-            let version: u32 = name.rsplit('.').next().and_then(|last| last.parse().ok()).unwrap_or(0);
+            let version = quota::version_of(name).unwrap_or(0);
             policy.quota.is_accounted && (name == quota::DIRTY || version == policy.quota.version)
         };
         for name in object.xattr_names()?.iter().filter(|name| is_bookkeeping(name) && !is_in_use(name)) {

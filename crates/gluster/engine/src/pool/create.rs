@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use gluster_api::quota::QuotaRecord;
 use gluster_api::{
     Brick, BrickSpec, Geometry, Refusal, THIN_ARBITER_SETS_MAX, Volume, VolumeState, default_options,
 };
@@ -31,6 +32,10 @@ pub struct NewVolume {
     /// The number in each brick's id, if changelogs in the directories need others than the usual ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub brick_numbers: Option<Vec<u32>>,
+    /// The highest `quota-version` of which the directories have xattrs. Quota starts above it, so that the limits and
+    /// sizes of a former volume do not count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_quota_version: Option<u32>,
 }
 
 impl NewVolume {
@@ -154,7 +159,9 @@ impl Pool {
             password: new.password.clone(),
             task: None,
             preserved: Vec::new(),
-            quota: None,
+            quota: new
+                .former_quota_version
+                .map(|xattr_version| QuotaRecord { xattr_version, ..QuotaRecord::default() }),
             thin_arbiter: new.thin_arbiter.clone(),
             state: VolumeState::Created,
             version: 1,

@@ -139,6 +139,7 @@ mod tests {
                     force,
                     thin_arbiter: None,
                     brick_numbers: None,
+                    former_quota_version: None,
                 };
                 Change::Create(Box::new(new))
             }

@@ -151,6 +151,7 @@ mod tests {
             force: false,
             thin_arbiter: None,
             brick_numbers: None,
+            former_quota_version: None,
         };
         pool.apply(&Change::Create(Box::new(volume))).unwrap();
         pool

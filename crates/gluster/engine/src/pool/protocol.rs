@@ -20,7 +20,7 @@ impl Change {
         match self {
             // Servers of protocol 0 skip this entry, which is what a refusal does too.
             Self::RaiseProtocol { .. } => 0,
-            Self::Create(new) if new.brick_numbers.is_some() => 1,
+            Self::Create(new) if new.brick_numbers.is_some() || new.former_quota_version.is_some() => 1,
             Self::RemovePeer { keeps_snapshots: true, .. }
             | Self::RecordBypasses(_)
             | Self::ReplaceBrick { keeps_logical_volume: true, .. } => 1,

@@ -46,6 +46,7 @@ fn new(name: &str, replicas: u32, bricks: Vec<NewBrick>) -> Change {
         force: false,
         thin_arbiter: None,
         brick_numbers: None,
+        former_quota_version: None,
     }))
 }
 

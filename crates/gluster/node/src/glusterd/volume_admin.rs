@@ -62,6 +62,7 @@ impl VolumeAdmin {
             force,
             thin_arbiter,
             brick_numbers: None,
+            former_quota_version: None,
         };
         self.proposer.check_readable_by_all(pool, &Change::Create(Box::new(new.clone())))?;
         self.proposer.check_majority(pool)?;
@@ -71,8 +72,8 @@ impl VolumeAdmin {
         let inheritance = self.safety.check_founding(&new, found, loss);
         let checks = Checks::begin(None);
         let commit = || {
-            let Inheritance { brick_numbers, has_sharded_files } = inheritance?;
-            let change = Change::Create(Box::new(NewVolume { brick_numbers, ..new }));
+            let Inheritance { brick_numbers, former_quota_version, has_sharded_files } = inheritance?;
+            let change = Change::Create(Box::new(NewVolume { brick_numbers, former_quota_version, ..new }));
             self.proposer.commit_checked(change, checks).map(|()| has_sharded_files)
         };
         let has_sharded_files =

@@ -213,6 +213,30 @@ fn swapped_bricks_do_not_start() {
 }
 
 #[test]
+fn a_volume_that_is_created_again_has_no_former_quota_limit() {
+    if !can_run("a_volume_that_is_created_again_has_no_former_quota_limit") {
+        return;
+    }
+    let lab = pairs_with_files("limits", 2);
+    lab.inside("a", "mount -t glusterfs a:/v /v; mkdir /v/small; umount /v");
+    for words in [
+        "quota v enable",
+        "quota v limit-usage /small 1MB",
+        "stop v",
+        "delete v",
+        "create v replica 2 a:/bricks/1 a:/bricks/2 force",
+        "start v",
+        "quota v enable",
+        "quota v soft-timeout 0",
+        "quota v hard-timeout 0",
+    ] {
+        gluster(&lab, "a", &format!("volume {words}"));
+    }
+    lab.wait_until(TIMEOUT, "a", "gluster volume quota v list /small | grep -E '^/small +N/A +N/A +[0-9]'");
+    lab.inside("a", "mount -t glusterfs a:/v /v; dd if=/dev/zero of=/v/small/f bs=1M count=8 conv=fsync");
+}
+
+#[test]
 fn a_volume_that_is_created_again_heals_in_the_right_direction() {
     if !can_run("a_volume_that_is_created_again_heals_in_the_right_direction") {
         return;

@@ -40,6 +40,7 @@ impl Site {
             force: true,
             thin_arbiter: None,
             brick_numbers: None,
+            former_quota_version: None,
         };
         site.apply(Change::Create(Box::new(volume)));
         site.start();

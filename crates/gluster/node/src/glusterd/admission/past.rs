@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use gluster_format::ROOT;
 use gluster_format::brick::INTERNAL_DIR;
+use gluster_format::{ROOT, quota};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use threads::Instant;
@@ -60,6 +60,8 @@ pub struct Past {
     pub blamed: BTreeSet<String>,
     /// Its heal index is not empty.
     pub has_pending_heals: bool,
+    /// The highest `quota-version` in the names of its root's xattrs.
+    pub quota_version: Option<u32>,
 }
 
 impl Past {
@@ -76,6 +78,7 @@ impl Past {
             ..Self::default()
         };
         let mut names = vec![0; XATTR_LIST_BYTES];
+        past.quota_version = xattr_names(root, &mut names)?.filter_map(quota::version_of).max();
         past.add_blame(&disk_path(root, &ROOT), &mut names)?;
         for gfid in heal_index(root)? {
             past.has_pending_heals = true;
@@ -97,12 +100,8 @@ impl Past {
     }
 
     fn add_blame(&mut self, inode: &Path, names: &mut [u8]) -> io::Result<()> {
-        let len = match rustix::fs::llistxattr(inode, &mut *names) {
-            Err(Errno::NOENT | Errno::NOTSUP) => return Ok(()),
-            listed => listed?,
-        };
         let prefix = changelog_key("");
-        let keys = names[..len].split(|byte| *byte == 0).filter_map(|key| str::from_utf8(key).ok());
+        let keys = xattr_names(inode, names)?;
         for id in keys.filter_map(|key| key.strip_prefix(&prefix)).filter(|id| id.contains("-client-")) {
             if !self.blamed.contains(id) && blames(inode, id)? {
                 self.blamed.insert(id.to_owned());
@@ -113,6 +112,15 @@ impl Past {
         }
         Ok(())
     }
+}
+
+/// Lists the xattrs of `inode` into `buffer`. An inode that does not exist has none.
+fn xattr_names<'a>(inode: &Path, buffer: &'a mut [u8]) -> io::Result<impl Iterator<Item = &'a str>> {
+    let len = match rustix::fs::llistxattr(inode, &mut *buffer) {
+        Err(Errno::NOENT | Errno::NOTSUP) => 0,
+        listed => listed?,
+    };
+    Ok(buffer[..len].split(|byte| *byte == 0).filter_map(|name| str::from_utf8(name).ok()))
 }
 
 fn sample(root: &Path) -> io::Result<Files> {

@@ -29,6 +29,8 @@ pub enum Return {
 pub struct Inheritance {
     /// The value for [`NewVolume::brick_numbers`].
     pub brick_numbers: Option<Vec<u32>>,
+    /// The value for [`NewVolume::former_quota_version`].
+    pub former_quota_version: Option<u32>,
     pub has_sharded_files: bool,
 }
 
@@ -84,6 +86,7 @@ impl ReplicaSafety {
         let pasts = pasts.into_iter().collect::<Result<Vec<_>, _>>()?;
         Ok(Inheritance {
             brick_numbers: founding::check(new, &pasts, loss)?,
+            former_quota_version: pasts.iter().filter_map(|past| past.quota_version).max(),
             has_sharded_files: pasts.iter().any(|past| past.sharded_files == ShardedFiles::Some),
         })
     }

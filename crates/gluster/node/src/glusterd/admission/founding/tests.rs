@@ -55,6 +55,7 @@ fn volume(name: &str, geometry: Geometry, count: usize) -> NewVolume {
         force: true,
         thin_arbiter: None,
         brick_numbers: None,
+        former_quota_version: None,
     }
 }
 
