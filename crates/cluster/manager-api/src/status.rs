@@ -23,7 +23,7 @@ pub struct Status {
     /// Only replies on the local socket carry it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub silent: BTreeMap<String, Report>,
-    /// The absent nodes that a new coordinator may yet find unclean, once all members have reported.
+    /// The nodes that have not been judged absent: the members, and those that a new coordinator may yet find unclean.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unjudged: BTreeSet<String>,
     /// The nodes that the membership configuration lists.

@@ -134,11 +134,13 @@ impl Term<'_> {
     }
 
     pub(super) fn unjudged_nodes(&self) -> BTreeSet<String> {
-        if self.verdict.is_reached {
-            return BTreeSet::new();
+        // The member that has asked may see the next view before this reply.
+        let mut unjudged: BTreeSet<String> = self.membership.members.keys().cloned().collect();
+        if !self.verdict.is_reached {
+            let states = self.pooled_states(false).into_iter();
+            unjudged.extend(states.filter(|(_, state)| *state <= AbsenceState::Lost).map(|(name, _)| name));
         }
-        let states = self.pooled_states(false).into_iter();
-        states.filter(|(_, state)| *state <= AbsenceState::Lost).map(|(name, _)| name).collect()
+        unjudged
     }
 
     /// Each member speaks for itself. Of an absent node, the report that it reads no slot wins.

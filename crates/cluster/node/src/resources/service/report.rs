@@ -53,7 +53,10 @@ impl PolledStatus {
     fn complete(&mut self, status: &mut Status, is_member: impl Fn(&str) -> bool) {
         self.last_seen.extend(status.reports.clone());
         self.continuing.extend(status.reports.keys().cloned());
-        self.continuing.retain(|node| is_member(node) || status.unjudged.contains(node));
+        // Between two coordinators, nobody has judged a node that has just left.
+        if status.coordinator.is_some() {
+            self.continuing.retain(|node| is_member(node) || status.unjudged.contains(node));
+        }
         for node in self.continuing.iter().filter(|node| !status.reports.contains_key(*node)) {
             status.silent.insert(node.clone(), self.last_seen[node].clone());
         }
@@ -348,9 +351,13 @@ mod tests {
         let reports =
             BTreeMap::from([("a".to_owned(), Report::from([("db".to_owned(), Instance::default())]))]);
         polled.complete(&mut Status { reports: reports.clone(), ..Status::default() }, |_| true);
-        let mut status = Status { unjudged: ["a".to_owned()].into(), ..Status::default() };
-        polled.complete(&mut status, |node| node == "b");
-        assert_eq!(status.silent, reports);
+        let judged = Status { coordinator: Some("b".to_owned()), ..Status::default() };
+        let unjudged = Status { unjudged: ["a".to_owned()].into(), ..judged.clone() };
+        let without_coordinator = Status::default();
+        for (mut status, is_kept) in [(without_coordinator, true), (unjudged, true), (judged, false)] {
+            polled.complete(&mut status, |node| node == "b");
+            assert_eq!(status.silent == reports, is_kept, "{status:?}");
+        }
     }
 
     #[test]
