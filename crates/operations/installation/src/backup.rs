@@ -5,6 +5,7 @@
 
 mod accounts;
 mod archive;
+mod completeness;
 mod contents;
 mod restore;
 #[cfg(test)]
@@ -14,14 +15,20 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::{CommandFactory, Parser};
 
 use crate::daemons::{self, Kind};
 use crate::links;
-use crate::system::require_root;
+use crate::system::{POLL, require_root};
 use archive::Backup;
+use completeness::RunningPool;
+use contents::{Entries, POOL};
+
+/// How long `glusterd` may take to write a change to its files.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Save this node's configuration, or restore it after a reinstallation
 ///
@@ -67,8 +74,37 @@ fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
+/// Reads the configuration, once it agrees with the running `glusterd`. Returns it with warnings.
+fn collect_whole() -> anyhow::Result<(Entries, Vec<String>)> {
+    let deadline = Instant::now() + STORE_TIMEOUT;
+    loop {
+        let pool = RunningPool::query().context("asking glusterd for its pool")?;
+        let (entries, mut warnings) = contents::collect(Path::new("/"))?;
+        let Some(pool) = pool else {
+            if Path::new("/").join(POOL).join("lockstep/pool").exists()
+                && !daemons::has_process_named("glusterd")
+            {
+                warnings
+                    .push("glusterd is not running, so the volumes' files may be outdated or missing".into());
+            }
+            return Ok((entries, warnings));
+        };
+        let missing = pool.missing_from(&entries);
+        if missing.is_empty() {
+            return Ok((entries, warnings));
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "no backup was written, because /{POOL} lacks {}. If the pool is adopted, any `gluster volume set` writes its \
+             files again",
+            missing.join(", ")
+        );
+        std::thread::sleep(POLL);
+    }
+}
+
 fn create(file: &Path) -> anyhow::Result<()> {
-    let (entries, warnings) = contents::collect(Path::new("/"))?;
+    let (entries, warnings) = collect_whole()?;
     let backup = Backup { host: host_name(), products: links::enabled()?, entries };
     let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let write = || {

@@ -13,6 +13,7 @@
 pub mod backup;
 mod daemons;
 mod diversion;
+mod glusterd;
 pub mod guard;
 pub mod links;
 mod mounts;

@@ -18,7 +18,7 @@ pub const CIB: &str = "var/lib/pacemaker/cib/cib.xml";
 const GLUSTERD_VOL: &str = "etc/glusterfs/glusterd.vol";
 
 /// The files and directories that belong to one node.
-const OWN: [&str; 25] = [
+const OWN: [&str; 26] = [
     "etc/cluster",
     "etc/corosync",
     "etc/default/dlm",
@@ -39,6 +39,7 @@ const OWN: [&str; 25] = [
     "usr/lib/ssl/glusterfs.ca",
     "usr/lib/ssl/glusterfs.key",
     "usr/lib/ssl/glusterfs.pem",
+    "var/lib/glusterd/geo-replication",
     "var/lib/glusterd/glusterd.info",
     "var/lib/glusterd/groups",
     "var/lib/glusterd/hooks",

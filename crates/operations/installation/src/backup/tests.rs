@@ -64,6 +64,16 @@ fn shared_state_is_restored_only_on_request_and_votes_never() {
 }
 
 #[test]
+fn the_key_and_the_state_of_geo_replication_are_saved() {
+    let files = [
+        "var/lib/glusterd/geo-replication/secret.pem",
+        "var/lib/glusterd/geo-replication/v_far_s/monitor.status",
+    ];
+    let (entries, _) = contents::collect(node(&files, "saved").path()).unwrap();
+    assert_eq!(files.map(|file| entries.contains_key(Path::new(file))), [true; 2]);
+}
+
+#[test]
 fn another_host_and_other_contents_need_force() {
     for (files, host, reason) in [(&[][..], "b", "is of \"a\""), (&[KEY], "a", "/etc/corosync/authkey")] {
         let root = node(files, "other");

@@ -1,31 +1,22 @@
 //! Restarting a brick while its replicas serve the clients.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use gluster_api::{
     BrickSpec, Implementation, ProcessRole, ProcessStatus, Request, Response, Volume, VolumeState,
-    control_socket,
 };
 use gluster_conf::options;
-use gluster_format::management::GLUSTERD_SOCKET;
 
-use crate::system::{self, retry};
+use crate::glusterd;
+use crate::system::retry;
 
 /// How long to wait for clients after a restart. A client that has not reconnected by then is assumed to have
 /// unmounted.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-fn call_glusterd(request: &Request) -> anyhow::Result<Response> {
-    match system::call(&control_socket(Path::new(GLUSTERD_SOCKET)), request)? {
-        Response::Refused(refusal) => bail!("{refusal}"),
-        answer => Ok(answer),
-    }
-}
-
 fn processes(volume: &Volume) -> anyhow::Result<Vec<ProcessStatus>> {
-    match call_glusterd(&Request::Status { volume: volume.name.clone(), in_depth: true })? {
+    match glusterd::call(&Request::Status { volume: volume.name.clone(), in_depth: true })? {
         Response::Status(processes) => Ok(processes),
         _ => bail!("glusterd does not report the state of {}", volume.name),
     }
@@ -34,9 +25,7 @@ fn processes(volume: &Volume) -> anyhow::Result<Vec<ProcessStatus>> {
 /// Finds the bricks that the local process `pid` serves. Returns for each its volume, its index in the volume, and
 /// its number of clients.
 fn find(pid: u32) -> anyhow::Result<Vec<(Volume, usize, usize)>> {
-    let Response::Volumes(volumes) = call_glusterd(&Request::Volumes)? else {
-        bail!("glusterd does not list volumes")
-    };
+    let volumes = glusterd::volumes()?;
     // Another server may use the same process id; `--server-id` tells them apart.
     let arguments = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
     let is_it =
@@ -84,7 +73,7 @@ fn restart_brick(volume: &Volume, index: usize, clients: usize) -> anyhow::Resul
     ensure!(can_write, "clients cannot write without {brick}");
     // glusterd refuses while a replica is down or waits to be healed from this brick.
     retry(|| {
-        call_glusterd(&Request::SwitchBrick {
+        glusterd::call(&Request::SwitchBrick {
             brick: brick.clone(),
             implementation: Implementation::Lockstep,
             force: false,
