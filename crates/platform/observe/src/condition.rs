@@ -269,6 +269,10 @@ codes! {
         "This glusterd serves volumes that GlusterFS's own has left. Until the pool is adopted it cannot \
          ask the other servers, so only this server's bricks are checked."
         "When every server runs Lockstep's glusterd, run `gluster adopt`.";
+    POOL_HANDED_BACK: Warning "pool-handed-back"
+        "`gluster hand-back` has frozen the configuration. Until GlusterFS's glusterd takes over, no geo-replication, \
+         rebalance or scheduled snapshot runs."
+        "Start GlusterFS's glusterd in place of Lockstep's on every server, or cancel the hand-back with `gluster adopt`.";
     POOL_PEER_DOWN: Warning "pool-peer-down"
         "The glusterd of another server does not answer. Its bricks may still be running."
         "Check that {item} is on and reachable, and run `lockstep status` there.";

@@ -78,6 +78,9 @@ impl Reporter {
             subject.raise(&condition::POOL_NO_QUORUM, "without a majority, volumes cannot be changed");
         }
         subject.measure(&metric::POOL_QUORATE, is_quorate);
+        if pool.is_handed_back {
+            subject.raise(&condition::POOL_HANDED_BACK, "it has been handed back, and waits for GlusterFS");
+        }
         if let Some(successor) = self.local.successor() {
             subject.raise(&condition::POOL_REPLACED, successor.describe(pool));
         }
