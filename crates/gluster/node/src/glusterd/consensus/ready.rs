@@ -65,11 +65,15 @@ impl RaftDriver {
         }
     }
 
-    /// Writes the pool's Raft log to disk. Panics on failure, because Raft must not acknowledge state that is
-    /// not durable.
+    /// Writes the pool's Raft log to disk. A failure ends the daemon, because Raft must not acknowledge state that
+    /// is not durable.
     pub(super) fn persist(&self) {
         if let Err(error) = self.node.store().write() {
-            panic!("cannot write the pool's Raft log: {error}");
+            tracing::error!(
+                "cannot write the pool's Raft log: {error}. glusterd stops, and its bricks keep running. Free space in its \
+                 working directory, and start it again"
+            );
+            std::process::exit(1);
         }
     }
 
