@@ -61,6 +61,7 @@ mod provisional;
 mod queries;
 mod quota_admin;
 mod quota_processes;
+mod quota_search;
 mod raft_transport;
 mod random;
 mod rebalance_processes;

@@ -174,8 +174,9 @@ fn describe_outdated(volume: &Volume, brick: &Brick, stored: Outline) -> String 
     } else {
         format!("the bricks {}", latest.bricks.join(" "))
     };
+    let renewal = if latest.volume_id == defined.volume_id { "" } else { " (the volume was created again)" };
     format!(
-        "the definition of volume {} is outdated: {brick} has seen a later one, with {later}",
+        "the definition of volume {} is outdated: {brick} has seen a later one, with {later}{renewal}",
         volume.name
     )
 }

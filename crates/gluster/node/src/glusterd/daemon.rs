@@ -55,6 +55,7 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     spawn(own, "snapshot-schedule", &jobs.snapshots, |job, failed| job.follow_schedules(failed))?;
     spawn(own, "snapshot-watch", &jobs.snapshot_watch, |job, ()| job.examine())?;
     spawn(own, "definition-watch", &jobs.definition_watch, |job, ()| job.examine())?;
+    spawn(own, "quota-search", &jobs.quota_search, |job, ()| job.complete_lists())?;
     spawn(own, "geo-sessions", &jobs.geo, |job, supervision| job.supervise(supervision))?;
     threads::spawn_named("geo-relays", move || jobs.relays.serve())?;
     let _registration = observe::serve(observe::Program::Glusterd, "", move || jobs.reporter.report());

@@ -37,6 +37,7 @@ use super::provisional::Provisional;
 use super::queries::Queries;
 use super::quota_admin::QuotaAdmin;
 use super::quota_processes::QuotaProcesses;
+use super::quota_search::QuotaSearch;
 use super::raft_transport::RaftTransport;
 use super::rebalance_processes::RebalanceProcesses;
 use super::rebalancing::Rebalancing;
@@ -71,6 +72,7 @@ pub struct Jobs {
     pub rebalance: Arc<RebalanceProcesses>,
     pub self_heal: Arc<SelfHealDaemon>,
     pub quota: Arc<QuotaProcesses>,
+    pub quota_search: Arc<QuotaSearch>,
     pub scrubbing: Arc<Scrubbing>,
     pub bricks: Arc<BrickSupervisor>,
     pub provisional: Arc<Provisional>,
@@ -114,6 +116,12 @@ impl Jobs {
         });
         let relays = Arc::new(Relays::new(own.local.clone(), own.consensus.clone(), own.volfiles.clone()));
         let snapshots = own.snapshot_housekeeping(&servers, &proposer);
+        let quota_search = Arc::new(QuotaSearch {
+            local: own.local.clone(),
+            consensus: own.consensus.clone(),
+            secret: own.secret.clone(),
+            proposer: proposer.clone(),
+        });
         let commands =
             own.commands(servers, proposer, peer_admin.clone(), identity.clone(), snapshots.admin.clone());
         let standing = Arc::new(StandingCheck {
@@ -185,6 +193,7 @@ impl Jobs {
             rebalance,
             self_heal,
             quota,
+            quota_search,
             scrubbing,
             bricks,
             provisional,

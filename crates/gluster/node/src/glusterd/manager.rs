@@ -113,7 +113,7 @@ fn is_authoritative(settings: &Settings, storage: &RaftStorage, id: Uuid) -> any
     if !storage.is_member() || storage.is_handed_back() {
         return Ok(false);
     }
-    if let Some(volume) = takeover::changed_volume(settings, &storage.highest_versions()) {
+    if let Some(volume) = takeover::changed_volume(settings, storage) {
         tracing::warn!("volume {volume} was changed outside Lockstep, so the pool is not adopted any more");
     } else if let Some(volume) = takeover::outlived_volume(storage.latest_pool(), id) {
         tracing::warn!(

@@ -1,12 +1,11 @@
 //! Reads the store that GlusterFS's `glusterd` left on this server: its UUID, its peers and its volumes.
 
-use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use gluster_api::quota::QuotaRecord;
+use gluster_api::quota::{LimitKind, QuotaRecord};
 use gluster_api::snapshot::Snapshot;
 use gluster_api::{Brick, PEER_IN_CLUSTER, Refusal, Volume};
 use gluster_conf::options::{self, OP_VERSION_11, SHARD};
@@ -18,6 +17,7 @@ use threads::mpsc::channel;
 use uuid::Uuid;
 
 use super::admission::ShardedFiles;
+use super::consensus::RaftStorage;
 use super::local_server::LocalServer;
 use super::settings::Settings;
 use super::store_files::{read, write_atomically};
@@ -111,19 +111,28 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// The name of a stored volume that is later than `logged`, the highest version of each volume in the pool's log. Only
+/// The name of a stored volume that has a later version than the pool's log, or a quota limit that the log lacks. Only
 /// GlusterFS's `glusterd` can have written that, if it ran without a hand-back.
-pub fn changed_volume(settings: &Settings, logged: &HashMap<Uuid, u32>) -> Option<String> {
+pub fn changed_volume(settings: &Settings, log: &RaftStorage) -> Option<String> {
     let modified = |path: &Path| fs::metadata(path).and_then(|found| found.modified()).ok();
     let log_modified = modified(&raft_log_path(settings));
-    let mut directories = files(&settings.directory.join("vols"));
-    // A crash can leave the store behind a log that has deleted a volume, or that was replaced.
-    directories.retain(|directory| modified(&directory.join("info")) > log_modified);
-    // A damaged definition is written again from the log.
-    let mut stored = directories.iter().filter_map(|directory| read_volume(directory).ok());
-    stored
-        .find(|volume| logged.get(&volume.id).is_none_or(|version| volume.version > *version))
-        .map(|volume| volume.name)
+    let versions = log.highest_versions();
+    let pool = log.latest_pool();
+    let is_logged = |volume: &Volume, limit: &(Uuid, LimitKind)| {
+        let logged = pool.volumes.iter().find(|logged| logged.id == volume.id);
+        logged.and_then(|logged| logged.quota.as_ref()).is_some_and(|record| record.limits.contains(limit))
+    };
+    files(&settings.directory.join("vols")).into_iter().find_map(|directory| {
+        // A crash can leave the store behind a log that has deleted a volume or a limit, or that was replaced.
+        let is_newer = |file: &str| modified(&directory.join(file)) > log_modified;
+        // A damaged definition is written again from the log.
+        let volume = read_volume(&directory).ok()?;
+        let is_later = versions.get(&volume.id).is_none_or(|version| volume.version > *version);
+        let mut limits = volume.quota.iter().flat_map(|record| &record.limits);
+        let has_changed = is_newer("info") && is_later
+            || is_newer("quota.conf") && limits.any(|limit| !is_logged(&volume, limit));
+        has_changed.then(|| volume.name.clone())
+    })
 }
 
 /// Reads the volume that is stored in `directory`.
@@ -252,7 +261,10 @@ pub fn volumes_digest(pool: &Pool) -> [u8; 32] {
     volumes.sort_by_key(|volume| &volume.name);
     let mut digest = Sha256::new();
     for volume in volumes {
-        let text = store::comparable_volume(volume).to_string();
+        // The log keeps the options that the pool's release has dropped, and the store does not.
+        let mut stored = volume.clone();
+        stored.options.retain(|(key, _)| !pool.release().has_dropped(key));
+        let text = store::comparable_volume(&stored).to_string();
         // The order of options differs between servers.
         let mut lines: Vec<&str> = text.lines().collect();
         lines.sort_unstable();

@@ -44,6 +44,7 @@ fn a_cancelled_hand_back_outlasts_restarts() {
     }
     let lab = pool("readopt");
     gluster(&lab, "a", "hand-back");
+    lab.wait_until(TIMEOUT, "b", "lockstep status | grep pool-handed-back");
     lab.inside("c", STOP_GLUSTERD);
     gluster(&lab, "a", "adopt force");
     gluster(&lab, "a", "volume set v network.ping-timeout 23");
@@ -63,6 +64,8 @@ fn a_cancelled_hand_back_takes_back_a_server_that_has_given_up_its_log() {
         return;
     }
     let lab = pool("half-back");
+    // With this op-version, the store omits an option that the log has.
+    gluster(&lab, "a", "volume set all cluster.op-version 110000");
     gluster(&lab, "a", "hand-back");
     lab.inside("b", &format!("{STOP_GLUSTERD}; {START_GLUSTERD}"));
     gluster(&lab, "a", "adopt");
@@ -88,6 +91,61 @@ fn a_server_with_bricks_is_adopted_although_its_peer_file_is_rejected_or_lost() 
         lab.wait_until(TIMEOUT, server, HAS_ALL_PEERS);
     }
     lab.wait_until(TIMEOUT, "b", "test $(cat /var/lib/glusterd/peers/* | grep -cx state=3) = 2");
+}
+
+#[test]
+fn no_backup_is_written_of_a_store_that_lacks_a_part_of_the_pool() {
+    if !can_run("no_backup_is_written_of_a_store_that_lacks_a_part_of_the_pool") {
+        return;
+    }
+    let lab = pool("partial");
+    let damages = [
+        ("rm -r vols/v", "vols/v"),
+        ("rm vols/v/bricks/b:*", "vols/v"),
+        ("rm peers/*", "peers/"),
+        (": > glusterd.info", "UUID="),
+    ];
+    for (number, (damage, named)) in damages.into_iter().enumerate() {
+        lab.inside("a", &format!("cd /var/lib/glusterd; {damage}"));
+        let create = format!("lockstep backup create /root/{number}");
+        let refusal = lab.expect_status("a", &create, 1);
+        assert!(refusal.contains(named), "{damage}: {refusal}");
+        gluster(&lab, "b", &format!("volume set v network.ping-timeout 2{number}"));
+        lab.inside("a", &create);
+    }
+}
+
+#[test]
+fn limits_that_the_adopted_or_logged_list_lacks_are_listed() {
+    if !can_run("limits_that_the_adopted_or_logged_list_lacks_are_listed") {
+        return;
+    }
+    let lab = pool("limits");
+    lab.inside("a", "mount -t glusterfs a:/v /v; mkdir -p /v/old /v/deep/new; umount /v");
+    gluster(&lab, "a", "volume quota v enable");
+    gluster(&lab, "a", "volume quota v limit-usage /old 1GB");
+    on_all(&lab, "lockstep backup create /root/old");
+    on_all(&lab, &format!("{STOP_GLUSTERD}; cp -a /var/lib/glusterd /root/copy; {START_GLUSTERD}"));
+    lab.wait_until(TIMEOUT, "a", "gluster volume quota v limit-usage /deep/new 2GB");
+    let lists_both =
+        "test $(gluster volume quota v list | grep -c -e '^/old .*1.0GB' -e '^/deep/new .*2.0GB') = 2";
+    for server in ALL {
+        lab.wait_until(TIMEOUT, server, "grep 'conf_version.:2' /bricks/v/.glusterfs/lockstep-quota-list");
+    }
+    on_all(&lab, &format!("{STOP_GLUSTERD}; cp /var/lib/glusterd/vols/v/quota.conf /root"));
+
+    let put_back_copy = "rm -r /var/lib/glusterd; cp -a /root/copy /var/lib/glusterd";
+    on_all(&lab, &format!("{put_back_copy}; {START_GLUSTERD}"));
+    lab.wait_until(TIMEOUT, "b", lists_both);
+
+    // GlusterFS sets a limit without a hand-back.
+    on_all(&lab, &format!("{STOP_GLUSTERD}; {put_back_copy}; cp /root/quota.conf /var/lib/glusterd/vols/v"));
+    on_all(&lab, START_GLUSTERD);
+    lab.wait_until(TIMEOUT, "b", "lockstep status | grep pool-not-adopted");
+
+    restore_all(&lab, "old");
+    gluster(&lab, "a", "adopt");
+    lab.wait_until(TIMEOUT, "b", lists_both);
 }
 
 #[test]
