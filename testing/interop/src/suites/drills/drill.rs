@@ -274,7 +274,9 @@ impl<'a, S: Subject> Drill<'a, S> {
         if let Some(discards) = discards {
             let others = copies.iter().filter(|copy| copy.is_finished && !discards.contains(&copy.place));
             self.promise = self.promise.limited_to(others.clone());
-            self.secondary_promise = self.secondary_promise.limited_to(others.filter(is_on_secondary));
+            // A copy that still waits for its name is no version yet. It rightly goes once the primary has replaced it.
+            let versions = others.filter(is_on_secondary).filter(|copy| copy.has_its_name || copy.is_kept);
+            self.secondary_promise = self.secondary_promise.limited_to(versions);
         }
         self.promise.check(copies)?;
         let on_secondary = copies.iter().filter(is_on_secondary);

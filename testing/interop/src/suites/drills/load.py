@@ -3,7 +3,7 @@
     load.py files DIRECTORY          write files until SIGTERM
     load.py blocks DEVICE...         write blocks until SIGTERM
     load.py large DIRECTORY          write one large file
-    load.py scan PATH...             print `PATH NAME VERSION HAS_ITS_NAME HAS_MODE` for each whole copy
+    load.py scan PATH...             print `PATH NAME VERSION HAS_ITS_NAME IS_KEPT HAS_MODE` for each whole copy
 
 A writer lists what it has synced in the ledger. It goes on after an error, because a failed write promises nothing.
 """
@@ -97,7 +97,7 @@ def scan_disk(path: str) -> None:
     os.preadv(os.open(path, os.O_RDONLY | os.O_DIRECT), [aligned], 0)
     for start in range(0, len(aligned), BLOCK):
         if found := identify(aligned[start : start + BLOCK]):
-            print(path, *found, True, True)
+            print(path, *found, True, False, True)
 
 
 def scan_tree(path: str) -> None:
@@ -112,7 +112,9 @@ def scan_tree(path: str) -> None:
             except OSError:
                 continue
             if found:
-                print(path, *found, f"{directory}/{name}" == f"{path}/load/{found[0]}", has_mode)
+                has_its_name = f"{directory}/{name}" == f"{path}/load/{found[0]}"
+                is_kept = directory.startswith(f"{path}/.lockstep-geo-kept")
+                print(path, *found, has_its_name, is_kept, has_mode)
 
 
 command, *arguments = sys.argv[1:]

@@ -67,7 +67,7 @@ pub fn scan(site: &Site, places: &[Place]) -> Vec<WholeCopy> {
         let paths: Vec<&str> = own.iter().map(|place| place.path.as_str()).collect();
         for line in server.run(&format!("python3 -S {PROGRAM} scan {}", paths.join(" "))).lines() {
             let words: Vec<&str> = line.split(' ').collect();
-            let [path, name, version, has_its_name, has_mode] = words[..] else {
+            let [path, name, version, has_its_name, is_kept, has_mode] = words[..] else {
                 panic!("unexpected line: {line}")
             };
             for place in own.iter().filter(|place| place.path == path) {
@@ -76,6 +76,7 @@ pub fn scan(site: &Site, places: &[Place]) -> Vec<WholeCopy> {
                     name: name.to_owned(),
                     version: version.parse().expect("a version"),
                     has_its_name: has_its_name == "True",
+                    is_kept: is_kept == "True",
                     is_finished: has_mode == "True",
                 });
             }

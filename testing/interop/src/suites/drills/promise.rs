@@ -43,6 +43,8 @@ pub struct WholeCopy {
     pub version: u64,
     /// False for a copy that has been set aside, or still has a temporary name.
     pub has_its_name: bool,
+    /// Whether it is in `.lockstep-geo-kept`.
+    pub is_kept: bool,
     /// Geo-replication and rebalance give a copy its mode once its contents are durable. Before that, a power cut may
     /// take it, so it keeps a promise but is no reason for one.
     pub is_finished: bool,
@@ -111,7 +113,7 @@ mod tests {
 
     fn copy(name: &str, version: u64) -> WholeCopy {
         let place = Place { owner: "data".into(), server: "a", path: "/disk1/brick".into() };
-        WholeCopy { place, name: name.into(), version, has_its_name: true, is_finished: true }
+        WholeCopy { place, name: name.into(), version, has_its_name: true, is_kept: false, is_finished: true }
     }
 
     fn promise() -> Promise {
