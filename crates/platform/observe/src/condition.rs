@@ -268,7 +268,8 @@ codes! {
     POOL_NOT_ADOPTED: Warning "pool-not-adopted"
         "This glusterd serves volumes that GlusterFS's own has left. Until the pool is adopted it cannot \
          ask the other servers, so only this server's bricks are checked."
-        "When every server runs Lockstep's glusterd, run `gluster adopt`.";
+        "When every server runs Lockstep's glusterd, run `gluster adopt`. If the others are adopted already, run `gluster \
+         volume sync` with one of them instead.";
     POOL_HANDED_BACK: Warning "pool-handed-back"
         "`gluster hand-back` has frozen the configuration. Until GlusterFS's glusterd takes over, no geo-replication, \
          rebalance or scheduled snapshot runs."

@@ -19,7 +19,7 @@ pub use contents::{Contents, Origin};
 use copies::Omission;
 pub use inventory::Inventory;
 pub use past::Past;
-pub use service_record::ServiceRecord;
+pub use service_record::{ServiceRecord, forget_restored_records};
 pub use sharding::ShardedFiles;
 
 /// What a directory is about to become.
@@ -47,6 +47,8 @@ impl Purpose {
 /// Refuses a directory whose files would be lost, or would pass for the volume's current ones.
 pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Result<(), Refusal> {
     const RIGHT_DISK: &str = "Mount the right disk, or move the directory aside";
+    const ROLLED_BACK: &str = "If this server's system disk has been rolled back instead, its record is outdated: \
+                               stop glusterd, remove lockstep/served-bricks from its working directory, and start it";
     const OTHER_BRICKS: &str = "start the other bricks with 'volume start … force', and run";
     let objection = match (purpose, &contents.origin) {
         (_, Origin::Alias(other)) => format!("is the same directory as the brick {other}. Name another one"),
@@ -68,7 +70,7 @@ pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Resu
         (Purpose::OnlyCopy, Origin::Superseded) if !contents.has_entries => return Ok(()),
         (Purpose::OnlyCopy, Origin::Superseded) => format!(
             "is not the directory that last served as this brick, so it may lack files. Mount the right disk. If that \
-             is lost, {OTHER_BRICKS} 'reset-brick … commit force' with --accept-data-loss for this one"
+             is lost, {OTHER_BRICKS} 'reset-brick … commit force' with --accept-data-loss for this one. {ROLLED_BACK}"
         ),
         (_, Origin::UncountedCopy) => format!(
             "is a copy whose original 'reset-brick … start' has not counted, so nothing shows that it is whole. Compare it with the \
@@ -98,7 +100,7 @@ pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Resu
         }
         (Purpose::Replica, Origin::Superseded) => format!(
             "is not the directory that last served as this brick, or has changes that --accept-data-loss has given up, so \
-             its files may differ from the volume's. {RIGHT_DISK} and let 'reset-brick' fill a new one. Keep the old one until you know that the volume has its files"
+             its files may differ from the volume's. {RIGHT_DISK} and let 'reset-brick' fill a new one. Keep the old one until you know that the volume has its files. {ROLLED_BACK}"
         ),
     };
     Refusal::new(format!("{brick} {objection}"))

@@ -20,7 +20,7 @@ use super::peers::{self, Route, Secret};
 use super::settings::Settings;
 use super::succession::Succession;
 use super::workers::{Workers, spawn};
-use super::{parallel, raft_log_path, resolve, secret_path, takeover};
+use super::{admission, parallel, raft_log_path, resolve, secret_path, takeover};
 
 /// A running `glusterd`, without the threads for the schedules and health of snapshots, geo-replication and scrubbing.
 pub struct Manager {
@@ -37,6 +37,8 @@ impl Manager {
         let directory = settings.directory.join("lockstep");
         std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let id = takeover::identity(&settings)?;
+        admission::forget_restored_records(&settings)
+            .context("cannot check the records of the bricks' disks")?;
         let succession = Succession::load(&settings)?;
         let (storage, secret) = load_pool(&settings, &host, id, &succession, force_new_pool)?;
         let (committed, committed_receiver) = channel();

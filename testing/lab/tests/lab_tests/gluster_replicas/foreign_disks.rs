@@ -3,8 +3,8 @@
 use testing_lab::can_run;
 
 use super::{
-    COMMIT_RESET, GLUSTER, START_GLUSTERD, START_RESET, TIMEOUT, await_healed, gluster, kill_brick,
-    pairs_with_files, refuses, servers, without_bricks, write_files,
+    COMMIT_RESET, GLUSTER, START_GLUSTERD, START_RESET, STOP_GLUSTERD, TIMEOUT, await_healed, gluster,
+    kill_brick, pairs_with_files, refuses, servers, without_bricks, write_files,
 };
 
 #[test]
@@ -210,6 +210,27 @@ fn swapped_bricks_do_not_start() {
     gluster(&lab, "a", START_RESET);
     gluster(&lab, "a", COMMIT_RESET);
     gluster(&lab, "a", "volume reset-brick v a:/bricks/4 a:/bricks/4 commit force");
+}
+
+#[test]
+fn a_restored_working_directory_accepts_the_current_disks_and_then_no_older_one() {
+    if !can_run("a_restored_working_directory_accepts_the_current_disks_and_then_no_older_one") {
+        return;
+    }
+    let lab = pairs_with_files("restored", 2);
+    gluster(&lab, "a", "volume stop v");
+    lab.inside("a", "tar -C /var/lib -cf /root/system.tar glusterd; cp -a /bricks/2 /bricks/old");
+    gluster(&lab, "a", "volume start v");
+    write_files(&lab, "new");
+    gluster(&lab, "a", "volume stop v");
+    lab.inside(
+        "a",
+        &format!("{STOP_GLUSTERD}; sleep 1.1; rm -r /var/lib/glusterd; tar -C /var/lib -xf /root/system.tar; {START_GLUSTERD}"),
+    );
+    lab.wait_until(TIMEOUT, "a", "gluster volume start v");
+    gluster(&lab, "a", "volume stop v");
+    lab.inside("a", "mv /bricks/2 /bricks/current; mv /bricks/old /bricks/2");
+    refuses(&lab, "volume start v", "is not the directory that last served");
 }
 
 #[test]

@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use gluster_api::{Brick, Volume};
 use gluster_format::brick::INTERNAL_DIR;
@@ -19,11 +19,15 @@ use super::Inventory;
 use crate::glusterd::local_server::LocalServer;
 use crate::glusterd::random;
 use crate::glusterd::replicas::has_entries;
+use crate::glusterd::settings::Settings;
 use crate::glusterd::store_files::write_atomically;
 use crate::outline::Outline;
 use crate::place::Place;
 
 const STAMP_BYTES_MAX: u64 = 16 << 10;
+
+/// The directory of the server's records, in the working directory.
+const STORE: &str = "lockstep/served-bricks";
 
 #[derive(Deserialize, Serialize)]
 pub(super) struct Stamp {
@@ -73,6 +77,31 @@ fn stamp_file(brick: &Brick) -> PathBuf {
     Path::new(&brick.path).join(INTERNAL_DIR).join("lockstep-brick")
 }
 
+/// Whether a file was created clearly after its last change. Only a copy that preserves times looks like that.
+fn is_restored(file: &fs::Metadata) -> bool {
+    let times = file.created().ok().zip(file.modified().ok());
+    times.is_some_and(|(created, modified)| created > modified + Duration::from_secs(1))
+}
+
+/// Removes the stamps and judgements that have come from a backup of the working directory. The bricks may have served
+/// since, and an outdated stamp would refuse the current disk and vouch for its predecessor.
+pub fn forget_restored_records(settings: &Settings) -> io::Result<()> {
+    let entries = match fs::read_dir(settings.directory.join(STORE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries?,
+    };
+    for entry in entries {
+        let path = entry?.path();
+        let is_verdict =
+            path.extension().is_some_and(|extension| extension == "json" || extension == "judged");
+        if is_verdict && is_restored(&path.symlink_metadata()?) {
+            tracing::info!("{} has been restored from a backup, and is removed", path.display());
+            fs::remove_file(&path)?;
+        }
+    }
+    Ok(())
+}
+
 /// The server's stamp for one of its bricks. It is removed before another directory serves, so it is never outdated.
 pub struct ServiceRecord<'a> {
     store: PathBuf,
@@ -82,7 +111,7 @@ pub struct ServiceRecord<'a> {
 
 impl<'a> ServiceRecord<'a> {
     pub fn new(local: &LocalServer, volume_id: Uuid, brick: &'a Brick) -> Self {
-        Self { store: local.settings.directory.join("lockstep/served-bricks"), volume_id, brick }
+        Self { store: local.settings.directory.join(STORE), volume_id, brick }
     }
 
     fn file(&self) -> PathBuf {
