@@ -19,7 +19,7 @@ pub use contents::{Contents, Origin};
 use copies::Omission;
 pub use inventory::Inventory;
 pub use past::Past;
-pub use service_record::{ServiceRecord, forget_restored_records};
+pub use service_record::{ServiceRecord, forget_outdated_records};
 pub use sharding::ShardedFiles;
 
 /// What a directory is about to become.
@@ -74,7 +74,7 @@ pub fn check(brick: &dyn Display, contents: &Contents, purpose: Purpose) -> Resu
         ),
         (_, Origin::UncountedCopy) => format!(
             "is a copy whose original 'reset-brick … start' has not counted, so nothing shows that it is whole. Compare it with the \
-             original, as by 'diff -r --no-dereference'. If they are equal, {OTHER_BRICKS} 'reset-brick … start' and \
+             original, as by 'diff -r --no-dereference'. If they are equal, or if GlusterFS has served the copy since, {OTHER_BRICKS} 'reset-brick … start' and \
              'reset-brick … commit force' for this one"
         ),
         (_, Origin::OtherVolume(id)) => {

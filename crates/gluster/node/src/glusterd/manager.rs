@@ -37,10 +37,11 @@ impl Manager {
         let directory = settings.directory.join("lockstep");
         std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let id = takeover::identity(&settings)?;
-        admission::forget_restored_records(&settings)
-            .context("cannot check the records of the bricks' disks")?;
         let succession = Succession::load(&settings)?;
         let (storage, secret) = load_pool(&settings, &host, id, &succession, force_new_pool)?;
+        // Until the pool is adopted, GlusterFS's `glusterd` may have run between two starts.
+        admission::forget_outdated_records(&settings, storage.is_member())
+            .context("cannot check the records of the bricks' disks")?;
         let (committed, committed_receiver) = channel();
         let hooks =
             Hooks::start(&settings.directory).context("cannot create the directories of the hook scripts")?;

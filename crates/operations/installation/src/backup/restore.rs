@@ -92,7 +92,8 @@ fn check(
         ensure!(
             !["vols", "peers"].iter().any(is_used)
                 || !(pool.join("lockstep/pool").exists() || differs(path, identity)),
-            "this node has a GlusterFS pool, which a backup must not be mixed with: move /{POOL} away first"
+            "this node has a GlusterFS pool, which a backup must not be mixed with. If that pool is damaged, move /{POOL} away \
+             first. If only a file in /etc is, extract that one with tar"
         );
     }
     for (path, entry) in chosen {

@@ -234,6 +234,24 @@ fn a_restored_working_directory_accepts_the_current_disks_and_then_no_older_one(
 }
 
 #[test]
+fn a_disk_that_was_filled_after_a_hand_back_is_the_current_one() {
+    if !can_run("a_disk_that_was_filled_after_a_hand_back_is_the_current_one") {
+        return;
+    }
+    let lab = pairs_with_files("returned", 2);
+    gluster(&lab, "a", "volume stop v");
+    gluster(&lab, "a", "hand-back");
+    // GlusterFS's self-heal copies no stamp.
+    let replace = "cd /bricks; mv 2 old; cp -a old 2; rm 2/.glusterfs/lockstep-*";
+    lab.inside("a", &format!("{STOP_GLUSTERD}; {replace}; {START_GLUSTERD}"));
+    for words in ["adopt", "volume start v", "volume stop v"] {
+        gluster(&lab, "a", words);
+    }
+    lab.inside("a", "cd /bricks; mv 2 current; mv old 2");
+    refuses(&lab, "volume start v", "is not the directory that last served");
+}
+
+#[test]
 fn a_volume_that_is_created_again_has_no_former_quota_limit() {
     if !can_run("a_volume_that_is_created_again_has_no_former_quota_limit") {
         return;

@@ -83,9 +83,10 @@ fn is_restored(file: &fs::Metadata) -> bool {
     times.is_some_and(|(created, modified)| created > modified + Duration::from_secs(1))
 }
 
-/// Removes the stamps and judgements that have come from a backup of the working directory. The bricks may have served
-/// since, and an outdated stamp would refuse the current disk and vouch for its predecessor.
-pub fn forget_restored_records(settings: &Settings) -> io::Result<()> {
+/// Removes the server's stamps and judgements if its bricks may have served without them: all of them unless it
+/// `has_been_in_charge`, and else those that have come from a backup. An outdated stamp would refuse the current disk,
+/// and vouch for its predecessor.
+pub fn forget_outdated_records(settings: &Settings, has_been_in_charge: bool) -> io::Result<()> {
     let entries = match fs::read_dir(settings.directory.join(STORE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
@@ -94,8 +95,8 @@ pub fn forget_restored_records(settings: &Settings) -> io::Result<()> {
         let path = entry?.path();
         let is_verdict =
             path.extension().is_some_and(|extension| extension == "json" || extension == "judged");
-        if is_verdict && is_restored(&path.symlink_metadata()?) {
-            tracing::info!("{} has been restored from a backup, and is removed", path.display());
+        if is_verdict && (!has_been_in_charge || is_restored(&path.symlink_metadata()?)) {
+            tracing::info!("{} may be outdated, and is removed", path.display());
             fs::remove_file(&path)?;
         }
     }
