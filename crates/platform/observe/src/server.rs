@@ -27,6 +27,8 @@ const REPORTS_MAX: usize = 8;
 
 static SHARED: OnceLock<Shared> = OnceLock::new();
 
+static PREPARE: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
+
 struct Shared {
     report: Box<dyn Fn() -> Vec<Subject> + Send + Sync>,
     /// Held from describing subjects to publishing them, so that no older state overtakes a newer one.
@@ -56,6 +58,13 @@ enum Reply {
 pub struct Registration(());
 
 impl Registration {
+    /// Calls `prepare` before each report that a reader asks for, but not for [`refresh`]. It may wait briefly for
+    /// current facts.
+    pub fn prepared_by(self, prepare: impl Fn() + Send + Sync + 'static) -> Self {
+        PREPARE.get_or_init(|| Box::new(prepare));
+        self
+    }
+
     /// Calls [`refresh`] now and at this interval, for states that change without notice, such as free space.
     pub fn sampled(self, interval: Duration) -> Self {
         std::thread::spawn(move || {
@@ -101,7 +110,9 @@ pub fn serve(
         let answer = move |_, request| match request {
             Request::Report => {
                 let in_progress = Arc::clone(&reports);
-                Reply::Report((Arc::strong_count(&in_progress) <= REPORTS_MAX).then(&shared.report))
+                Reply::Report(
+                    (Arc::strong_count(&in_progress) <= REPORTS_MAX).then(|| shared.answer_reader()),
+                )
             }
             Request::Events { after, wait: true } => Reply::Events(shared.wait_for_events(after)),
             Request::Events { after, wait: false } => Reply::Events(shared.lock().journal.after(after)),
@@ -116,6 +127,13 @@ pub fn serve(
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+
+    fn answer_reader(&self) -> Vec<Subject> {
+        if let Some(prepare) = PREPARE.get() {
+            prepare();
+        }
+        (self.report)()
     }
 
     fn wait_for_events(&self, after: u64) -> Vec<Event> {

@@ -58,7 +58,8 @@ pub(super) fn serve(arguments: &Arguments, settings: Settings) -> anyhow::Result
     spawn(own, "quota-search", &jobs.quota_search, |job, ()| job.complete_lists())?;
     spawn(own, "geo-sessions", &jobs.geo, |job, supervision| job.supervise(supervision))?;
     threads::spawn_named("geo-relays", move || jobs.relays.serve())?;
-    let _registration = observe::serve(observe::Program::Glusterd, "", move || jobs.reporter.report());
+    let _registration = observe::serve(observe::Program::Glusterd, "", move || jobs.reporter.report())
+        .prepared_by(move || jobs.peer_monitor.update());
     let listeners = vec![Listener::Tcp(port), Listener::Unix(local)];
     let server = Arc::new(Server::new(jobs.service, listeners)?);
     server.service.snapshot_daemons.attach(&server);

@@ -1,5 +1,5 @@
-//! Tracks which peers and bricks are up. Peers are polled in the background, so that a status report never
-//! waits for the network.
+//! Tracks which peers and bricks are up. Peers are polled in the background, so that a status report waits
+//! only briefly for the network.
 
 use std::collections::HashMap;
 use std::io::ErrorKind::{TimedOut, WouldBlock};
@@ -23,6 +23,11 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// A peer that takes longer to reply counts as down.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a status report waits for new polls, before it makes do with the last ones.
+const UPDATE_TIMEOUT: Duration = Duration::from_millis(300);
+
+const UPDATE_POLL: Duration = Duration::from_millis(1);
 
 /// How long a server that is being admitted delays its answer to a poll, while it waits for the pool's log.
 const ADMISSION_GRACE: Duration = Duration::from_secs(3);
@@ -130,8 +135,26 @@ impl PeerMonitor {
         (!is_down).then(|| peer.down_bricks.clone())
     }
 
-    /// Polls each peer that has answered its last poll.
     pub fn poll_all(self: &Arc<Self>) -> Wake {
+        self.start_polls();
+        observe::refresh();
+        Wake::After(INTERVAL)
+    }
+
+    /// Polls the peers now, so that a status shows what a command has just done to their bricks.
+    pub fn update(self: &Arc<Self>) {
+        let start = Instant::now();
+        self.start_polls();
+        let is_awaited = |peer: &PeerPoll| {
+            !peer.has_timed_out && peer.sent_at.is_some_and(|at| at.elapsed() < UPDATE_TIMEOUT)
+        };
+        while start.elapsed() < UPDATE_TIMEOUT && self.state.lock().peers.values().any(is_awaited) {
+            threads::sleep(UPDATE_POLL);
+        }
+    }
+
+    /// Polls each peer that has answered its last poll.
+    fn start_polls(self: &Arc<Self>) {
         let pool = self.local.pool();
         let is_member = self.consensus.is_member();
         let mut state = self.state.lock();
@@ -143,9 +166,6 @@ impl PeerMonitor {
                 Instant::now()
             });
         }
-        drop(state);
-        observe::refresh();
-        Wake::After(INTERVAL)
     }
 
     fn poll(&self, server: Uuid) {

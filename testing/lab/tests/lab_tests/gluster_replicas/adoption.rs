@@ -45,6 +45,7 @@ fn a_cancelled_hand_back_outlasts_restarts() {
     let lab = pool("readopt");
     gluster(&lab, "a", "hand-back");
     lab.wait_until(TIMEOUT, "b", "lockstep status | grep pool-handed-back");
+    is_refused(&lab, "a", "volume reset-brick v c:/bricks/v start", "has been handed back");
     lab.inside("c", STOP_GLUSTERD);
     gluster(&lab, "a", "adopt force");
     gluster(&lab, "a", "volume set v network.ping-timeout 23");
@@ -91,6 +92,17 @@ fn a_server_with_bricks_is_adopted_although_its_peer_file_is_rejected_or_lost() 
         lab.wait_until(TIMEOUT, server, HAS_ALL_PEERS);
     }
     lab.wait_until(TIMEOUT, "b", "test $(cat /var/lib/glusterd/peers/* | grep -cx state=3) = 2");
+}
+
+#[test]
+fn the_status_shows_at_once_that_another_server_has_stopped_a_brick() {
+    if !can_run("the_status_shows_at_once_that_another_server_has_stopped_a_brick") {
+        return;
+    }
+    let lab = pool("at-once");
+    let shown =
+        lab.inside("a", "gluster volume reset-brick v c:/bricks/v start; lockstep status | grep ' v '");
+    assert!(shown.contains("2 of 3 bricks up"), "{shown}");
 }
 
 #[test]

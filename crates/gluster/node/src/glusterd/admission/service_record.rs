@@ -242,6 +242,12 @@ impl<'a> ServiceRecord<'a> {
         write_atomically(&self.inventory_file(), &serde_json::to_vec(&inventory)?, 0o600)
     }
 
+    /// Records a brick that GlusterFS or an earlier `glusterd` has started. A reset that was pending is over then.
+    pub fn take_over(&self, volume: &Volume) {
+        self.log_failure(self.end_reset());
+        self.update(volume);
+    }
+
     /// Records the directory of a running brick. A failure is only logged, because a brick must run on a full disk.
     pub fn update(&self, volume: &Volume) {
         if !self.is_current() {

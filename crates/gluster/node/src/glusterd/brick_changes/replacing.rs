@@ -178,6 +178,8 @@ impl BrickChanges {
         spec: &BrickSpec,
         invocation: Invocation,
     ) -> Result<Option<String>, Refusal> {
+        // The commit would be refused, and GlusterFS would start the brick unchecked.
+        pool.require_changeable()?;
         let volume = pool.volume(name)?;
         let leaving = brick(pool, name, spec)?;
         let snapshots = SnapshotsOnDisk::of(&self.servers, pool, volume, leaving);

@@ -129,7 +129,7 @@ impl BrickStarter {
         // GlusterFS or an earlier release may have started them.
         for brick in running {
             if old.is_none() && brick_path::is_marked(&brick.path, volume.id) {
-                ServiceRecord::new(&self.local, volume.id, brick).update(volume);
+                ServiceRecord::new(&self.local, volume.id, brick).take_over(volume);
             }
         }
         let asks_for = |change: &Change, brick: &Brick| match change {
