@@ -48,7 +48,8 @@ def tuned_volfile():
     (ours / 'v-0').read_text()
     assert sh(f'stat --cached=never -c %X {mount("fresh")}/v-0') != '5\n', 'ctime.noatime is off'
     said = status()
-    assert health(ours) == 'healthy' and 'setting-unsupported' in said and 'snapview-client' in said, said
+    assert health(ours) == 'healthy' and 'setting-unsupported' not in said, said
+    assert os.listdir(ours / '.snaps') == []
 
 def option_classes():
     place = mount('v', 'enable-ino32,kernel-writeback-cache=yes,xlator-option=transport.address-family=inet,'
