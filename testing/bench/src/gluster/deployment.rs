@@ -59,7 +59,7 @@ impl Deployment {
     ) -> anyhow::Result<Self> {
         let local = |mount: &str| {
             let pool = Pool::start(&[])?;
-            pool.run_at_client(&format!("set -e; mkdir /mnt/webData; {mount}"))?;
+            pool.run_at_client(&format!("mkdir /mnt/webData; {mount}"))?;
             Ok(Self { pool, contender, server_count, _files: tempfile::tempdir()? })
         };
         let (servers, client) = match contender {

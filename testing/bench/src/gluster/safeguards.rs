@@ -27,7 +27,7 @@ const SAFEGUARDS: [(&str, &str); 4] = [
     ("snapshots", "gluster snapshot schedule webData every 5s keep 2"),
     (
         "geo",
-        "set -e; gluster volume create copy gluster-00-servers:/srv/copy; gluster volume start copy; gluster system:: execute gsec_create
+        "gluster volume create copy gluster-00-servers:/srv/copy; gluster volume start copy; gluster system:: execute gsec_create
         for words in 'create push-pem' start; do gluster volume geo-replication webData gluster-00-servers::copy $words; done",
     ),
 ];

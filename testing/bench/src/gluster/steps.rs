@@ -85,14 +85,14 @@ pub const STEPS: &[Step] = &[
         (1.0, 2.0),
         Measure::Rate(2000.0, "/s"),
         "",
-        "qemu-img bench -q -f raw -t none -w -c 2000 -s 4k -S 5124k -d 1 --flush-interval=1 big || exit",
+        "qemu-img bench -q -f raw -t none -w -c 2000 -s 4k -S 5124k -d 1 --flush-interval=1 big",
     ),
     step(
         "qemu-img: 64 KiB, depth 16, flush 64",
         (1.0, 2.0),
         Measure::Rate(256.0, "MiB/s"),
         "",
-        "qemu-img bench -q -f raw -t none -w -c 4096 -s 64k -d 16 --flush-interval=64 big || exit",
+        "qemu-img bench -q -f raw -t none -w -c 4096 -s 64k -d 16 --flush-interval=64 big",
     ),
     step(
         "create 1000 files of 4 KiB",

@@ -33,7 +33,7 @@ const ROW_GOALS: &[(&str, f64)] = &[("GlusterFS", 1.0), ("MooseFS", 1.0)];
 const MEAN_GOALS: [(&str, &str, f64); 2] = [("Lockstep", "GlusterFS", 4.0), ("Lockstep", "MooseFS", 1.5)];
 
 /// Creates 1,200 text files of up to 29 KiB in 132 directories, as archives and as a repository.
-const PREPARE: &str = "set -e; mkdir /run/tree; cd /run/tree
+const PREPARE: &str = "mkdir /run/tree; cd /run/tree
 for a in $(seq 12); do for b in $(seq 10); do mkdir -p $a/$b; for f in $(seq 10); do
     seq $a$b$f 99999999 | head -c $((a * b * f * 24)) > $a/$b/$f
 done; done; done
@@ -125,7 +125,7 @@ pub fn measure(pool: &Pool, effort: Effort, delay: Option<&Delay>) -> anyhow::Re
     }
     pool.run_at_client(PREPARE)?;
     let one = |work: &Work| match work {
-        Work::Script(script) => Ok(1000.0 * seconds(pool, &format!("set -e; second={SECOND}; {script}"))?),
+        Work::Script(script) => Ok(1000.0 * seconds(pool, &format!("second={SECOND}; {script}"))?),
         Work::Fio(workload) => {
             let words = fio::run_arguments(&Target::Path(format!("{FIRST}/big")), *workload, effort.seconds);
             let report = pool.run_at_client(&format!("fio {} --size=256m", words.join(" ")))?;

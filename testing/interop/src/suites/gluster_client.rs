@@ -234,7 +234,7 @@ fn grows(maker: Implementation) -> anyhow::Result<Pool> {
 fn add_bricks(pool: &Pool) -> anyhow::Result<()> {
     pool.run(0, &format!("gluster --mode=script volume add-brick v {} force", pair(1)))?;
     let make = format!(
-        "set -e; cd /mnt/v/before/deep; {}
+        "cd /mnt/v/before/deep; {}
         mkdir new ../../new
         for n in $(seq {FILES}); do echo $n > new/$n; echo $n > ../../new/$n; done",
         await_volfile_changes(1)
@@ -307,7 +307,8 @@ fn distributed(maker: Implementation) -> anyhow::Result<()> {
     pool.run(0, "gluster volume start v")?;
     pool.mount("v", Implementation::Lockstep)?;
     for (name, script) in SCRIPTS {
-        pool.run_at_client(&format!("mkdir /mnt/v/{name}; cd /mnt/v/{name}\n{script}"))?;
+        // The cases include calls that must fail.
+        pool.run_at_client(&format!("mkdir /mnt/v/{name}; cd /mnt/v/{name}; set +e\n{script}"))?;
     }
     let control =
         "find . -printf '%P %y %m %u %g %s %l\\n' | sort; find . -type f -print0 | sort -z | xargs -0 md5sum";

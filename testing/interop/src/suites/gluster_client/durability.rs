@@ -18,8 +18,7 @@ const FLUSHES: [&str; 4] = ["conv=fsync", "conv=fdatasync", "oflag=sync", "oflag
 
 /// A test script that prints the files that a brick would have after a power cut. It mounts a copy of the
 /// image file behind the brick's loop device.
-const AFTER_A_POWER_CUT: &str = "set -e
-    disk=$(losetup -nO BACK-FILE $(findmnt -no SOURCE /srv))
+const AFTER_A_POWER_CUT: &str = "disk=$(losetup -nO BACK-FILE $(findmnt -no SOURCE /srv))
     cp $disk $disk.cut; mount -o loop $disk.cut /mnt; cd /mnt/b0; grep -a . *";
 
 fn flushed_is_on_disk(servers: Implementation, client: Implementation) -> anyhow::Result<()> {
@@ -29,7 +28,7 @@ fn flushed_is_on_disk(servers: Implementation, client: Implementation) -> anyhow
     pool.wait_for(0, "[ $(gluster volume status v | grep -c '^Brick.* Y ') = 2 ]")?;
     pool.mount("v", client)?;
     pool.run_at_client(&format!(
-        "set -e; cd /mnt/v; echo written > unflushed
+        "cd /mnt/v; echo written > unflushed
         for flush in {}; do
             echo earlier | dd of=old-$flush conv=fsync
             for file in old new; do echo written | dd of=$file-$flush conv=notrunc $flush; done

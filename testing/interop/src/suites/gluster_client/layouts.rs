@@ -90,7 +90,9 @@ fn repairs(maker: Implementation) -> anyhow::Result<String> {
         for f in $(find ?/b/c -perm 1000; find ?/b/d -type f ! -perm 1000); do find ${f%%/*} -samefile $f -delete; done")?;
     site.volume(&format!("add-brick v {} force", brick(3)))?;
     site.0.mount("v", maker)?;
-    site.0.run_at_client("set -e; cd /mnt/v; for n in 1 2 3 4 5 6; do cat a/e/f/file$n b/file$n c/new$n; test ! -e d/new$n; done")?;
+    site.0.run_at_client(
+        "cd /mnt/v; for n in 1 2 3 4 5 6; do cat a/e/f/file$n b/file$n c/new$n; test ! -e d/new$n; done",
+    )?;
     site.0.run(0, PLACEMENT)
 }
 

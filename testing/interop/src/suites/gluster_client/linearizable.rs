@@ -48,7 +48,7 @@ const OPERATIONS_MIN: usize = 20;
 /// Two mounts unlink one name at once, 200 times. Returns how often both have succeeded.
 fn unlink_races(servers: Implementation, mount: &str) -> anyhow::Result<u32> {
     let pool = start_pool(&[servers; 2])?;
-    pool.run_at_client(&format!("set -e; for n in 0 1; do mkdir /mnt/$n; {mount} /mnt/$n; done"))?;
+    pool.run_at_client(&format!("for n in 0 1; do mkdir /mnt/$n; {mount} /mnt/$n; done"))?;
     let races = "for name in $(seq 200); do
         ln -s target /mnt/0/$name
         (for n in 0 1; do unlink /mnt/$n/$name 2>/dev/null && echo won & done; wait) | wc -l
@@ -70,9 +70,7 @@ fn run(servers: Implementation, mounts: [&str; MOUNTS], fault: Option<&str>) -> 
     if mounts.contains(&REAL) {
         pool.run(
             0,
-            &format!(
-                "set -e; for cache in {REAL_CACHES}; do gluster volume set v performance.$cache off; done"
-            ),
+            &format!("for cache in {REAL_CACHES}; do gluster volume set v performance.$cache off; done"),
         )?;
     }
     for (number, mount) in mounts.iter().enumerate() {

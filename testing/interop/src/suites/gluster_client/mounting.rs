@@ -119,7 +119,7 @@ fn start_volume(servers: &[Implementation], geometry: &str, bricks: usize) -> an
     pool.run(0, "gluster volume start v")?;
     pool.wait_for(0, &format!("[ $(gluster volume status v | grep -c '^Brick.* Y ') = {bricks} ]"))?;
     pool.run_at_client(&format!(
-        "set -e; mkdir -p /run/sbin/upper /run/sbin/work
+        "mkdir -p /run/sbin/upper /run/sbin/work
         mount -t overlay -o lowerdir=/sbin,upperdir=/run/sbin/upper,workdir=/run/sbin/work sbin /sbin
         ln -sf {} /sbin/mount.glusterfs
         cat > /run/checks.py <<'END'\n{CHECKS}\nEND",
@@ -218,7 +218,7 @@ fn one_subvolume() -> anyhow::Result<()> {
         || pool.run(0, "getfattr --absolute-names -e hex -n trusted.glusterfs.dht /srv/b0 /srv/b0/d");
     let before = layouts()?;
     pool.run_at_client(
-        "set -e; mount -t glusterfs -o volume-name=v-replicate-0 gluster-00-servers:/v /mnt/half
+        "mount -t glusterfs -o volume-name=v-replicate-0 gluster-00-servers:/v /mnt/half
         cd /mnt/half/d; for n in $(seq 20); do touch f$n; mv f$n g$n; mkdir d$n; done",
     )?;
     let after = layouts()?;
@@ -230,12 +230,14 @@ fn one_subvolume() -> anyhow::Result<()> {
 fn link_files_differ(servers: Implementation) -> anyhow::Result<()> {
     let pool = start_pool(&[servers; 2])?;
     pool.mount("v", Lockstep)?;
-    pool.run_at_client("set -e; for n in $(seq 100 163); do echo $n > /mnt/v/a$n; mv /mnt/v/a$n /mnt/v/b$n; done; umount /mnt/v")?;
+    pool.run_at_client(
+        "for n in $(seq 100 163); do echo $n > /mnt/v/a$n; mv /mnt/v/a$n /mnt/v/b$n; done; umount /mnt/v",
+    )?;
     for (server, pattern) in ["b*[0-4]", "b*[5-9]"].into_iter().enumerate() {
         pool.run(
             server,
             &format!(
-                "set -e; links=$(find /srv/b? -maxdepth 1 -name '{pattern}' -perm 1000); test -n \"$links\"
+                "links=$(find /srv/b? -maxdepth 1 -name '{pattern}' -perm 1000); test -n \"$links\"
             for link in $links; do
                 cp -a $link /srv/stale; find $(dirname $link) -samefile $link -delete; mv /srv/stale $link
                 gfid=$(cat /proc/sys/kernel/random/uuid); setfattr -n trusted.gfid -v 0x$(echo $gfid | tr -d -) $link
@@ -246,7 +248,7 @@ fn link_files_differ(servers: Implementation) -> anyhow::Result<()> {
         )?;
     }
     pool.mount("v", Lockstep)?;
-    pool.run_at_client("set -e; for n in $(seq 100 163); do grep -qx $n /mnt/v/b$n; done").map(drop)
+    pool.run_at_client("for n in $(seq 100 163); do grep -qx $n /mnt/v/b$n; done").map(drop)
 }
 
 fn subdirectory_of_snaps(servers: Implementation) -> anyhow::Result<()> {
@@ -307,7 +309,7 @@ fn directories_healed(servers: Implementation) -> anyhow::Result<()> {
     pool.run(0, "gluster volume start v force")?;
     call(&pool, "look_at_directories")?;
     let check = format!(
-        "set -e; cd /srv/b1; [ $(stat -c %a .) = 711 ]
+        "cd /srv/b1; [ $(stat -c %a .) = 711 ]
         for d in {}; do
             getfattr -n user.key $d
             getfattr -n trusted.glusterfs.dht.mds -e hex ../b0/$d | grep =0x00000000

@@ -54,7 +54,7 @@ impl Site {
             self.0.run(
                 0,
                 &format!(
-                    "set -e; for brick in {}; do gluster --mode=script hand-back $brick force; done",
+                    "for brick in {}; do gluster --mode=script hand-back $brick force; done",
                     pair(number)
                 ),
             )?;
@@ -70,7 +70,7 @@ impl Site {
     /// Runs a script in a fresh mount of upstream's client, which has nothing cached.
     pub fn run_on_upstream_mount(&self, script: &str) -> anyhow::Result<String> {
         self.mount_real("judge")?;
-        let stdout = self.0.run_at_client(&format!("set -e; cd /mnt/judge; {script}"));
+        let stdout = self.0.run_at_client(&format!("cd /mnt/judge; {script}"));
         self.0.run_at_client("umount /mnt/judge").and(stdout)
     }
 
@@ -235,7 +235,7 @@ fn under_both_clients(replicas: &str, bricks: Implementation) -> anyhow::Result<
 /// its lock behind the rebalance, which is about to unlink it. The test runs crawls continuously, and marks
 /// every migrating file dirty.
 fn beside_a_healer() -> anyhow::Result<()> {
-    const DISTURB: &str = "while sleep 0.02; do
+    const DISTURB: &str = "set +e; while sleep 0.02; do
         find /srv/b0/tree -type f -perm -3000 -exec setfattr -n trusted.afr.dirty -v 0x000000010000000000000000 {} +
         gluster volume heal v full
     done > /dev/null 2>&1 &";
@@ -287,8 +287,8 @@ fn shards() -> anyhow::Result<()> {
 
 /// A test script that suspends the first server's rebalance process while it is copying a file off the first
 /// replica pair (migration phase 1), and sets `$mover` to its pid.
-const STOP_REBALANCE_IN_PHASE_ONE: &str = "set -e
-    is_copying() { find /srv/b0/* -type f -perm -3000 2>/dev/null | grep -q .; }
+const STOP_REBALANCE_IN_PHASE_ONE: &str =
+    "is_copying() { find /srv/b0/* -type f -perm -3000 2>/dev/null | grep -q .; }
     while :; do
         grep -qx status=1 /var/lib/glusterd/vols/v/node_state.info
         if mover=$(cat /var/lib/glusterd/vols/v/rebalance/*.pid) && is_copying && kill -STOP $mover; then

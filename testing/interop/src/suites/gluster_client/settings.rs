@@ -84,7 +84,7 @@ fn old_op_version() -> anyhow::Result<()> {
     pool.run(0, "! grep -E 'afr-pending-xattr|utime' /var/lib/glusterd/vols/v/v.tcp-fuse.vol")?;
     pool.mount("v", Lockstep)?;
     pool.run_at_client(
-        "set -e; echo old > /mnt/v/f; before=$(stat -c %y /mnt/v/f); sleep 1.1
+        "echo old > /mnt/v/f; before=$(stat -c %y /mnt/v/f); sleep 1.1
         mkdir /mnt/real; glusterfs -s gluster-00-servers --volfile-id v /mnt/real
         echo odd 1<> /mnt/real/f; umount /mnt/real; sleep 1.1; test \"$(stat -c %y /mnt/v/f)\" != \"$before\"",
     )
@@ -153,7 +153,7 @@ fn mount_both(pool: &Pool, source: &str) -> anyhow::Result<()> {
     let ours = lockstep::path();
     let source = format!("gluster-00-servers:/{source}");
     let line = format!(
-        "umount /mnt/v /mnt/real; set -e; mkdir -p /mnt/v /mnt/real
+        "for at in /mnt/v /mnt/real; do if mountpoint -q $at; then umount $at; fi; mkdir -p $at; done
         {} mount.glusterfs {source} /mnt/v; mount -t glusterfs {source} /mnt/real",
         ours.display()
     );
@@ -166,7 +166,7 @@ fn df(servers: Implementation) -> anyhow::Result<()> {
     let pool = Pool::start(&[servers])?;
     pool.run(
         0,
-        "set -e; cd /srv; for mib in 200 100 300 30; do
+        "cd /srv; for mib in 200 100 300 30; do
             mkdir $mib; truncate -s ${mib}M $mib.img; mkfs.ext4 -qF -b 4096 -O ^has_journal $mib.img; mount -o loop $mib.img $mib
         done",
     )?;

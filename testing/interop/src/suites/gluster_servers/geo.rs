@@ -81,7 +81,7 @@ const DELAY_MAX: Duration = Duration::from_secs(5);
 const LARGE_BYTES: u64 = 32 << 20;
 
 fn change(sites: &Sites, script: &str) -> anyhow::Result<String> {
-    sites.pool().run_at_client(&format!("set -e; cd /mnt/v; {script}"))
+    sites.pool().run_at_client(&format!("cd /mnt/v; {script}"))
 }
 
 fn fill(sites: &Sites) -> anyhow::Result<()> {
@@ -144,7 +144,10 @@ fn through_faults(geometry: &str, options: &[&str]) -> anyhow::Result<()> {
     let faults = || {
         for (server, seconds) in [(0, 2), (1, 20), (2, 20)] {
             kill_bricks(server, "v")?;
-            pool.run(server, "pkill -9 -x ssh; sleep 2; kill -9 $(cat /run/glusterd.pid)")?;
+            pool.run(
+                server,
+                "if pgrep -x ssh; then pkill -9 -x ssh; fi; sleep 2; kill -9 $(cat /run/glusterd.pid)",
+            )?;
             outage(seconds);
             pool.start_glusterd(server, Lockstep)?;
             kill_bricks(secondary, "s")?;
@@ -168,14 +171,13 @@ fn through_faults(geometry: &str, options: &[&str]) -> anyhow::Result<()> {
         load.join().ok().context("the load has panicked")?
     })?;
     println!("    {count} changes");
-    pool.run(0, "for _ in $(seq 30); do gluster volume heal v; sleep 2; gluster volume heal v info | grep -q 'entries: [^0]' || exit 0; done; gluster volume heal v info; exit 1")?;
+    pool.run(0, "for _ in $(seq 30); do gluster volume heal v || true; sleep 2; gluster volume heal v info | grep -q 'entries: [^0]' || exit 0; done; gluster volume heal v info; exit 1")?;
     sites.check_arrival()
 }
 
 /// The account is not root's, and only the secondary's bricks demand TLS.
 fn account_and_tls() -> anyhow::Result<()> {
-    const CERTIFICATE: &str =
-        "set -e; mount -t tmpfs ssl /etc/ssl; cd /etc/ssl; printf '%s' \"$pair\" >glusterfs.key
+    const CERTIFICATE: &str = "mount -t tmpfs ssl /etc/ssl; cd /etc/ssl; printf '%s' \"$pair\" >glusterfs.key
         openssl x509 -in glusterfs.key | tee glusterfs.pem >glusterfs.ca";
     let sites = Sites::start(&[Lockstep; 2], Lockstep, "replica 2", &[])?;
     let pool = sites.pool();
@@ -203,7 +205,7 @@ fn account_and_tls() -> anyhow::Result<()> {
     pool.run(
         secondary,
         &format!(
-            "set -e; cd /var/lib/glusterd; mkdir -p geo-replication; echo '{keys}' >geo-replication/far.pub
+            "cd /var/lib/glusterd; mkdir -p geo-replication; echo '{keys}' >geo-replication/far.pub
              gluster system:: execute add_secret_pub geo geo-replication/far.pub; gluster volume set s features.read-only on"
         ),
     )?;
@@ -230,7 +232,7 @@ fn failover() -> anyhow::Result<()> {
     change(&sites, "echo only here >unsent; echo unsent version >x/y/3")?;
 
     pool.run(secondary, "gluster volume set s features.read-only off")?;
-    pool.run_at_client("set -e; sleep 2; cd /mnt/s; mv x/y y; rm y/1; echo more >>y/2; echo new >new")?;
+    pool.run_at_client("sleep 2; cd /mnt/s; mv x/y y; rm y/1; echo more >>y/2; echo new >new")?;
 
     let back = "gluster --mode=script volume geo-replication s gluster-00-servers::v";
     let before = pool.run(0, "stat -c '%i %y' /srv/b?/x/large")?;

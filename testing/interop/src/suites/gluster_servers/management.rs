@@ -118,7 +118,7 @@ pub fn managed_groups(implementation: Implementation) -> anyhow::Result<()> {
     pool.run(
         0,
         &format!(
-            "set -e; echo member:x:4000:4000::/:/bin/sh >> /etc/passwd
+            "echo member:x:4000:4000::/:/bin/sh >> /etc/passwd
              for id in $(seq 5000 5199); do echo g$id:x:$id:member; done >> /etc/group
              {VOLUME} create v gluster-00-servers:/srv/b; {VOLUME} set v server.manage-gids on; {VOLUME} start v"
         ),
@@ -127,7 +127,7 @@ pub fn managed_groups(implementation: Implementation) -> anyhow::Result<()> {
     let found = pool.run_at_client(
         "cd /mnt/v; for id in 5000 5199 6000; do install -d -m 770 -g $id $id; done
          for user in 4000 4001; do for id in 5000 5199 6000; do
-             setpriv --reuid $user --regid $user --groups $(seq -s, 5000 5199),6000 touch $id/$user 2>/dev/null
+             setpriv --reuid $user --regid $user --groups $(seq -s, 5000 5199),6000 touch $id/$user 2>/dev/null || true
          done; done; ls -d */*",
     )?;
     ensure!(found == "5000/4000\n5199/4000\n", "these files could be created:\n{found}");

@@ -101,7 +101,7 @@ pub fn have_classes() -> anyhow::Result<()> {
     let pool = Pool::start(&[Implementation::GlusterFs])?;
     let keys = pool.run(
         0,
-        "set -e; gluster --mode=script volume create v gluster-00-servers:/srv/b force > /dev/null
+        "gluster --mode=script volume create v gluster-00-servers:/srv/b force > /dev/null
          for volume in v all; do gluster volume get $volume all | awk 'NR > 2 && NF { print $1 }'; done
          gluster volume set help | sed -n 's/^Option: //p'",
     )?;

@@ -26,6 +26,8 @@ static NEXT: AtomicU16 = AtomicU16::new(0);
 /// The shell script that sets up each container of a GlusterFS test pool. `$1` is the host name and `$2` the
 /// hosts file.
 const SETUP_SCRIPT: &str = r#"hostname "$1"
+# Earlier scenarios keep volumes mounted, which `lockstep status` would report here.
+umount --all --lazy --no-canonicalize --types fuse.glusterfs
 mount -t tmpfs -o mode=755 run /run
 mkdir -p /run/bin /run/lock /run/gluster /run/lib /run/etc/upper /run/etc/work
 mount -t overlay -o lowerdir=/etc,upperdir=/run/etc/upper,workdir=/run/etc/work etc /etc
@@ -178,7 +180,7 @@ impl Pool {
         self.servers[server].finish(line, limit, &[])
     }
 
-    /// Runs a shell command on a server and returns its standard output. A nonzero status is an error.
+    /// Runs a script on a server and returns its standard output. It fails at its first failed command.
     pub fn run(&self, server: usize, line: &str) -> anyhow::Result<String> {
         run(&self.servers[server], line).with_context(|| name(server))
     }
@@ -188,7 +190,7 @@ impl Pool {
         self.client.finish(line, SHELL_TIME_MAX, &[])
     }
 
-    /// Runs a shell command on the client and returns its standard output. A nonzero status is an error.
+    /// Runs a script on the client and returns its standard output. It fails at its first failed command.
     pub fn run_at_client(&self, line: &str) -> anyhow::Result<String> {
         self.run_at_client_within(line, SHELL_TIME_MAX)
     }
@@ -279,7 +281,7 @@ fn run(container: &Container, line: &str) -> anyhow::Result<String> {
 }
 
 fn run_within(container: &Container, line: &str, limit: Duration) -> anyhow::Result<String> {
-    let Finished { status, stdout, stderr } = container.finish(line, limit, &[])?;
+    let Finished { status, stdout, stderr } = container.finish(&format!("set -e; {line}"), limit, &[])?;
     ensure!(status == Some(0), "status {status:?} of: {line}\n{stdout}{stderr}");
     Ok(stdout)
 }

@@ -117,7 +117,8 @@ fn at_our_mount(servers: Implementation, geometry: &str, set_size: usize) -> any
     )?;
     await_usage(&pool, "4.0MB").context("after renames")?;
     pool.run(0, "gluster volume quota v limit-objects /e 3 && gluster volume quota v limit-usage / 500MB")?;
-    let made = pool.run_at_client("cd /mnt/v/e; for n in 1 2 3; do mkdir $n 2>&1; sleep 1; done; ls")?;
+    let made =
+        pool.run_at_client("cd /mnt/v/e; for n in 1 2; do mkdir $n; sleep 1; done; ! mkdir 3 2>&1 && ls")?;
     ensure!(made.ends_with("Disk quota exceeded\n1\n2\n"), "{made}");
     let moved =
         pool.run_at_client("cd /mnt/v; mkdir big; head -c 5M /dev/zero > big/f; sleep 1; ! mv big d 2>&1")?;

@@ -119,7 +119,7 @@ fn one_moment(geometry: &str, file_system: &str, client: Implementation) -> anyh
         snapshot(&pool, 0, &format!("activate s{number}"))?;
         pool.mount_at(&format!("snaps/s{number}/v"), "/mnt/s", [Lockstep, GlusterFs][number % 2])?;
         pool.run_at_client(&format!(
-            "set -e; python3 /run/journal.py check /mnt/s {least}; grep -q closed /mnt/s/closed{number}
+            "python3 /run/journal.py check /mnt/s {least}; grep -q closed /mnt/s/closed{number}
              [ ! -e /mnt/s/closed{} ]; touch /mnt/s/new 2>&1 | grep -q Read-only; umount /mnt/s",
             number + 1
         ))

@@ -3,7 +3,7 @@
 use super::pool::Pool;
 
 /// Gives root and GlusterFS's gsyncd directories of their own in the container, and root a passwordless login.
-const SSH_SCRIPT: &str = r#"set -e; mkdir -p -m 700 /run/home /run/home/.ssh /run/sshd; cd /run/home/.ssh
+const SSH_SCRIPT: &str = r#"mkdir -p -m 700 /run/home /run/home/.ssh /run/sshd; cd /run/home/.ssh
 mount -t tmpfs gsyncd /var/lib/misc
 sed -i '/^root:/s|:/root:|:/run/home:|' /etc/passwd
 (umask 077; printf '%s' "$key" >id_ed25519); ssh-keygen -y -f id_ed25519 >authorized_keys

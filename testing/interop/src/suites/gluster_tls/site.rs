@@ -146,9 +146,10 @@ impl Site {
 
     /// Runs a script, all of whose commands must succeed, and returns its standard output.
     pub fn run(&self, host: Host, script: &str) -> anyhow::Result<String> {
-        let Finished { status, stdout, stderr } = self.finish(host, &format!("set -e\n{script}"))?;
-        ensure!(status == Some(0), "{host:?}: status {status:?} of: {script}\n{stdout}{stderr}");
-        Ok(stdout)
+        match host {
+            Host::Server(number) => self.pool.run(number, script),
+            Host::Client => self.pool.run_at_client(script),
+        }
     }
 
     pub fn on_all_hosts(&self, script: &str) -> anyhow::Result<()> {

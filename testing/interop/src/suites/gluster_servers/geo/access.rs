@@ -11,7 +11,7 @@ const FAR: usize = 1;
 const SESSION: &str = "gluster --mode=script volume geo-replication v gluster-01-servers::s";
 
 /// Gives a server a certificate that no other server trusts.
-const OWN_AUTHORITY: &str = "set -e; mount -t tmpfs ssl /etc/ssl; cd /etc/ssl
+const OWN_AUTHORITY: &str = "mount -t tmpfs ssl /etc/ssl; cd /etc/ssl
 openssl req -config /dev/null -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$(hostname) \
     -keyout glusterfs.key -out glusterfs.pem
 cp glusterfs.pem glusterfs.ca";
@@ -43,7 +43,10 @@ fn two_servers(secondary: Implementation, bricks: usize) -> anyhow::Result<Pool>
     let pool = Pool::start(&[Lockstep, secondary])?;
     pool.start_sshd(2)?;
     // Bricks that share a disk round its size down, and a secondary must not be smaller than its primary.
-    pool.run(NEAR, "set -e; umount /srv; truncate -s 200M /run/disk; mkfs.ext4 -q /run/disk; mount -o loop /run/disk /srv")?;
+    pool.run(
+        NEAR,
+        "umount /srv; truncate -s 200M /run/disk; mkfs.ext4 -q /run/disk; mount -o loop /run/disk /srv",
+    )?;
     create_volume(&pool, NEAR, "v", &format!("{}:/srv/v", host(NEAR)))?;
     let layout: String = (0..bricks).map(|number| format!("{}:/srv/s{number} ", host(FAR))).collect();
     create_volume(&pool, FAR, "s", &layout)?;
@@ -56,7 +59,7 @@ fn check_arrival(pool: &Pool, from: usize, to: usize, name: &str) -> anyhow::Res
     let lockstep = crate::lockstep::path();
     let lockstep = lockstep.display();
     let write = format!(
-        "set -e; mkdir -p /run/v; {lockstep} mount.glusterfs {}:/v /run/v; echo {name} >/run/v/{name}; umount /run/v",
+        "mkdir -p /run/v; {lockstep} mount.glusterfs {}:/v /run/v; echo {name} >/run/v/{name}; umount /run/v",
         host(from)
     );
     pool.run(from, &write)?;
@@ -93,7 +96,7 @@ fn ask_relays(pool: &Pool, options: &str) -> anyhow::Result<String> {
     for socket in pool.run(FAR, "ls /var/run/gluster/relays/*")?.lines() {
         let ssh = format!("ssh -S /run/master {options} {}", host(FAR));
         let script = format!(
-            "set -e; rm -f /run/relay; {ssh} -M -N -oControlPersist=10 -L /run/relay:{socket} >/dev/null 2>&1
+            "rm -f /run/relay; {ssh} -M -N -oControlPersist=10 -L /run/relay:{socket} >/dev/null 2>&1
              {ASK_RELAY} /run/relay; {ssh} -O exit 2>/dev/null"
         );
         replies += pool.run(NEAR, &script)?.trim();
@@ -134,7 +137,7 @@ pub fn admitted_account() -> anyhow::Result<()> {
     create_volume(&pool, FAR, "other", &format!("{}:/srv/other", host(FAR)))?;
     pool.run(
         FAR,
-        "set -e; echo 'geo:*:4000:4000::/run/geo:/bin/sh' >>/etc/passwd
+        "echo 'geo:*:4000:4000::/run/geo:/bin/sh' >>/etc/passwd
          mkdir /run/geo; cp -r /run/home/.ssh /run/geo; chown -R 4000 /run/geo",
     )?;
     let session = SESSION.replace(" gluster-", " geo@gluster-");
@@ -194,9 +197,8 @@ pub fn lost_gateway() -> anyhow::Result<()> {
     let deleted = pool.run(OTHER_NEAR, &format!("{SESSION} stop && {SESSION} delete 2>&1"))?;
     ensure!(!deleted.contains("has not been told"), "{deleted}");
     let keys = "geo-replication/v_s_common_secret.pem.pub";
-    let commands = format!(
-        "set -e; gluster system:: execute gsec_create; gluster system:: execute add_secret_pub root {keys}"
-    );
+    let commands =
+        format!("gluster system:: execute gsec_create; gluster system:: execute add_secret_pub root {keys}");
     let printed = pool.run(OTHER_FAR, &commands)?;
     ensure!(printed.matches(&host(FAR)).count() == 2, "the lost server is not named: {printed}");
     Ok(())

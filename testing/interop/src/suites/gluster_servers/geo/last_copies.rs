@@ -15,9 +15,7 @@ pub fn halts_after_a_failover(implementation: Implementation) -> anyhow::Result<
     change(&sites, "echo unsent >file")?;
     pool.run(secondary, "gluster volume set s features.read-only off")?;
     sites.mount_secondary("/mnt/s")?;
-    pool.run_at_client(
-        "set -e; sleep 2; echo newest >/mnt/s/file; echo only there >/mnt/s/new; umount /mnt/s",
-    )?;
+    pool.run_at_client("sleep 2; echo newest >/mnt/s/file; echo only there >/mnt/s/new; umount /mnt/s")?;
 
     pool.start_glusterd(0, Lockstep)?;
     pool.wait_for(0, &format!("{} status | grep -q 'no longer read-only'", lockstep::path().display()))?;
@@ -25,20 +23,20 @@ pub fn halts_after_a_failover(implementation: Implementation) -> anyhow::Result<
 
     sites.session("create force")?;
     sites.await_checkpoint(0, &sites.command())?;
-    let script = "set -e; grep -q unsent /srv/b?/file; grep -q 'only there' /srv/b?/.lockstep-geo-kept/*-new
+    let script = "grep -q unsent /srv/b?/file; grep -q 'only there' /srv/b?/.lockstep-geo-kept/*-new
         grep -q newest /srv/b?/.lockstep-geo-kept/*-file";
     pool.run(secondary, script).map(drop)
 }
 
 pub fn on_secondary(sites: &Sites, script: &str) -> anyhow::Result<()> {
     sites.await_checkpoint(0, &sites.command())?;
-    sites.pool().run(sites.secondary(), &format!("set -e; {script}")).map(drop)
+    sites.pool().run(sites.secondary(), script).map(drop)
 }
 
 fn replace_disk(sites: &Sites) -> anyhow::Result<()> {
     let brick = "gluster-00-servers:/srv/b1";
     sites.pool().run(0, &format!(
-        "set -e; gluster volume reset-brick v {brick} start; rm -r /srv/b1; gluster --accept-data-loss volume reset-brick v {brick} {brick} commit force"
+        "gluster volume reset-brick v {brick} start; rm -r /srv/b1; gluster --accept-data-loss volume reset-brick v {brick} {brick} commit force"
     )).map(drop)
 }
 
@@ -114,7 +112,7 @@ pub fn stale_replica() -> anyhow::Result<()> {
 fn check_incomplete(sites: &Sites, brick: &str) -> anyhow::Result<()> {
     let command = sites.command();
     let script = format!(
-        "set -e; {command} config checkpoint now; sleep 6; {command} status detail >/run/status 2>&1; cat /run/status
+        "{command} config checkpoint now; sleep 6; {command} status detail >/run/status 2>&1; cat /run/status
          grep -q ' No ' /run/status; grep -q '{brick} is out of reach' /run/status"
     );
     sites.pool().run(0, &script).map(drop)

@@ -72,7 +72,7 @@ pub fn undone_write() -> anyhow::Result<()> {
     sites.await_checkpoint(0, &sites.command())?;
     sites.pool().run(
         0,
-        "set -e; pkill -9 -x glusterfsd; sleep 2; file=$(ls /srv/b?/file); touch -r $file /run/time
+        "pkill -9 -x glusterfsd; sleep 2; file=$(ls /srv/b?/file); touch -r $file /run/time
         echo old 1<>$file; touch -r /run/time $file; gluster volume start v force",
     )?;
     on_secondary(&sites, "grep -qx old /srv/b?/file; grep -qx new /srv/b?/.lockstep-geo-kept/*-file")

@@ -92,9 +92,9 @@ impl Sites {
     /// Waits for a checkpoint that is set on `server`, with the session's `command`.
     pub fn await_checkpoint(&self, server: usize, command: &str) -> anyhow::Result<()> {
         let script = format!(
-            "{command} config checkpoint now || exit 1
-             for _ in $(seq 80); do sleep 1; {command} status detail >/run/status; grep -q ' Yes ' /run/status && ! grep -q ' No ' /run/status && exit; done
-             cat /run/status; {} status; tail /var/log/glusterfs/geo-replication/*/gsyncd.log /var/log/glusterfs/glusterd.log; exit 1",
+            "{command} config checkpoint now
+             for _ in $(seq 80); do sleep 1; {command} status detail >/run/status && grep -q ' Yes ' /run/status && ! grep -q ' No ' /run/status && exit; done
+             set +e; cat /run/status; {} status; tail /var/log/glusterfs/geo-replication/*/gsyncd.log /var/log/glusterfs/glusterd.log; exit 1",
             lockstep::path().display()
         );
         self.pool.run(server, &script).map(drop)

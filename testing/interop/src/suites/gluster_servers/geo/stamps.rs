@@ -62,12 +62,12 @@ pub fn repairs() -> anyhow::Result<()> {
     let pool = sites.pool();
     let brick = "gluster-01-servers:/srv/b1";
     pool.run(sites.secondary(), &format!(
-        "set -e; gluster volume reset-brick s {brick} start; rm -r /srv/b1; gluster volume reset-brick s {brick} {brick} commit force"
+        "gluster volume reset-brick s {brick} start; rm -r /srv/b1; gluster volume reset-brick s {brick} {brick} commit force"
     ))?;
     sites.check_arrival()?;
     pool.run(
         sites.secondary(),
-        "set -e; for file in /srv/b?/x/y/[12]; do find /srv/b? -samefile $file -delete; done",
+        "for file in /srv/b?/x/y/[12]; do find /srv/b? -samefile $file -delete; done",
     )?;
     change(&sites, "echo more >>x/y/1")?;
     sites.check_arrival()
