@@ -112,8 +112,9 @@ impl Sites {
         protect("off; sleep 1")?;
         self.mount_secondary("/mnt/secondary")?;
         let listing = if self.has_whole_seconds { LISTING.replace("%T@", "%Ts") } else { LISTING.to_owned() };
+        // The errors of a listing are compared too, because a secondary that lags can lose a file meanwhile.
         let outcome = self.pool.run_at_client(&format!(
-            "for site in primary secondary; do (cd /mnt/$site; {listing}) >/run/$site 2>&1; umount /mnt/$site; done
+            "for site in primary secondary; do (cd /mnt/$site; {listing}) >/run/$site 2>&1 || echo failed >>/run/$site; umount /mnt/$site; done
              diff /run/primary /run/secondary | head -30; wc -l </run/primary"
         ))?;
         protect("on")?;
