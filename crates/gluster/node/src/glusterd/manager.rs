@@ -118,7 +118,7 @@ fn is_authoritative(settings: &Settings, storage: &RaftStorage, id: Uuid) -> any
     }
     if let Some(volume) = takeover::changed_volume(settings, storage) {
         tracing::warn!("volume {volume} was changed outside Lockstep, so the pool is not adopted any more");
-    } else if let Some(volume) = takeover::outlived_volume(storage.latest_pool(), id) {
+    } else if let Some(volume) = takeover::outlived_volume(storage.latest_pool().volumes, id) {
         tracing::warn!(
             "the pool's log is older than a brick of volume {volume}, so this server is not adopted any more"
         );

@@ -43,7 +43,7 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// Describes each volume and the pool. Uses cached results, so it never waits for another server.
+    /// Describes each volume and the pool. Uses the results of the last polls, so it never waits for another server.
     pub fn report(&self) -> Vec<Subject> {
         let pool = self.local.pool();
         let mut servers: DownBricks = pool

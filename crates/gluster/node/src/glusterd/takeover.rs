@@ -178,15 +178,15 @@ pub fn peer_problems(settings: &Settings, pool: &Pool) -> Vec<String> {
     peer_files(settings).into_iter().filter_map(problem).collect()
 }
 
-/// The name of a volume whose brick on `server` has seen a later definition than `pool` has. The pool's log has then
-/// been replaced by an older copy.
-pub fn outlived_volume(pool: Pool, server: Uuid) -> Option<String> {
+/// The name of one of `volumes` whose brick on `server` has seen a later definition. They have then come from an older
+/// copy of the configuration.
+pub fn outlived_volume(volumes: Vec<Volume>, server: Uuid) -> Option<String> {
     let (found, answer) = channel();
     threads::spawn(move || {
         let is_outlived = |volume: &&Volume| {
             volume.bricks.iter().any(|brick| brick.server == server && outline::has_outlived(volume, brick))
         };
-        drop(found.send(pool.volumes.iter().find(is_outlived).map(|volume| volume.name.clone())));
+        drop(found.send(volumes.iter().find(is_outlived).map(|volume| volume.name.clone())));
     });
     answer.recv_timeout(OUTLINE_TIMEOUT).ok().flatten()
 }

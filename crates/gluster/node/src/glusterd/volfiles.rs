@@ -18,7 +18,7 @@ use gluster_rpc::TlsConfig;
 use super::consensus::Consensus;
 use super::local_server::LocalServer;
 use super::snapshots::wants_snapshot_daemon;
-use super::{disks, settings, store_files};
+use super::{disks, settings, store_files, takeover};
 
 /// The name of the volume in the volfile id of a mount.
 pub(super) fn mounted_volume(key: &str) -> &str {
@@ -102,6 +102,10 @@ impl Volfiles {
         let is_held = volume.is_held(Component::Clients);
         if !is_held && self.consensus.is_member() {
             return Some(generate());
+        }
+        // A mount that has outlasted a restore would switch to the former bricks, and write beside the current files.
+        if takeover::outlived_volume(vec![volume.clone()], self.local.id).is_some() {
+            return None;
         }
         store_files::text(path).ok().or_else(|| (!is_held).then(generate))
     }

@@ -106,6 +106,26 @@ fn the_status_shows_at_once_that_another_server_has_stopped_a_brick() {
 }
 
 #[test]
+fn bricks_and_mounts_that_outlast_a_restore_do_not_follow_an_outdated_definition() {
+    if !can_run("bricks_and_mounts_that_outlast_a_restore_do_not_follow_an_outdated_definition") {
+        return;
+    }
+    let lab = pool("outlast");
+    on_all(&lab, "lockstep backup create /root/old");
+    gluster(&lab, "a", "volume add-brick v a:/bricks/w b:/bricks/w c:/bricks/w");
+    lab.inside(
+        "c",
+        "mount -t glusterfs a:/v /v; mkdir /v/d; for n in $(seq 20); do echo old > /v/d/$n; done",
+    );
+    on_all(&lab, STOP_GLUSTERD);
+    let restore = "rm -r /var/lib/glusterd; lockstep backup restore --shared /root/old";
+    lab.inside("a", &format!("{restore}; {START_GLUSTERD}"));
+    lab.wait_until(TIMEOUT, "a", "! pgrep -f '[g]lusterfsd.*bricks-v'");
+    lab.inside("a", "if mount -t glusterfs a:/v /v; then exit 1; fi");
+    assert_eq!(lab.inside("c", "sleep 4; cat /v/d/* | grep -c old"), "20\n");
+}
+
+#[test]
 fn no_backup_is_written_of_a_store_that_lacks_a_part_of_the_pool() {
     if !can_run("no_backup_is_written_of_a_store_that_lacks_a_part_of_the_pool") {
         return;

@@ -118,7 +118,7 @@ impl BrickStarter {
         let force =
             old.is_some() && changes.contains(&Change::Start { volume: volume.name.clone(), force: true });
         let is_spared = |brick: &Brick| old.is_some() && concern_only_others(changes, volume, brick);
-        if is_replicated && changes.is_empty() {
+        if changes.is_empty() {
             self.stop_outdated_bricks(volume);
         }
         let (running, mut bricks) = self
