@@ -121,6 +121,7 @@ impl Jobs {
             consensus: own.consensus.clone(),
             secret: own.secret.clone(),
             proposer: proposer.clone(),
+            quota: own.quota.clone(),
         });
         let commands =
             own.commands(servers, proposer, peer_admin.clone(), identity.clone(), snapshots.admin.clone());

@@ -2,7 +2,8 @@
 //!
 //! Bricks enforce every limit that a directory has, and `volume quota … list` shows only the listed directories. The
 //! list lacks some if it comes from a backup, or from a server that had missed a command. A brick therefore records
-//! which list had all of its limits, and is searched when the pool has another.
+//! which list had all of its limits, and is searched when the pool has another. Its files are then counted again too,
+//! because quota may have been disabled meanwhile.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gluster_api::quota::{LimitKind, QuotaRecord};
-use gluster_api::{Brick, Volume};
+use gluster_api::{Brick, Volume, VolumeState};
 use gluster_engine::pool::{Change, Pool, QuotaChange};
 use gluster_format::brick::{GFID, INTERNAL_DIR};
 use gluster_format::quota::versioned;
@@ -27,6 +28,7 @@ use super::consensus::Consensus;
 use super::local_server::LocalServer;
 use super::pool_secret::PoolSecret;
 use super::proposer::Proposer;
+use super::quota_processes::QuotaProcesses;
 use super::workers::Wake;
 
 const RETRY: Duration = Duration::from_secs(30);
@@ -43,6 +45,7 @@ struct ListState {
     volume_id: Uuid,
     xattr_version: u32,
     conf_version: u32,
+    is_enabled: bool,
 }
 
 impl ListState {
@@ -71,6 +74,7 @@ pub struct QuotaSearch {
     pub(super) consensus: Arc<Consensus>,
     pub(super) secret: Arc<PoolSecret>,
     pub(super) proposer: Arc<Proposer>,
+    pub(super) quota: Arc<QuotaProcesses>,
 }
 
 impl QuotaSearch {
@@ -81,7 +85,7 @@ impl QuotaSearch {
             return Wake::OnChange;
         }
         let mut wake = Wake::OnChange;
-        for volume in pool.volumes.iter().filter(|volume| volume.wants_quota_daemon()) {
+        for volume in pool.volumes.iter().filter(|volume| volume.state == VolumeState::Started) {
             let Some(record) = &volume.quota else { continue };
             for brick in self.local.bricks(volume) {
                 if let Err(error) = self.complete_list(&pool, volume, record, brick) {
@@ -106,12 +110,17 @@ impl QuotaSearch {
             volume_id: volume.id,
             xattr_version: record.xattr_version,
             conf_version: record.conf_version,
+            is_enabled: volume.has_quota(),
         };
         let recorded = ListState::read(brick);
         if recorded == Some(current) || !brick_path::is_marked(&brick.path, volume.id) {
             return Ok(());
         }
-        if !recorded.is_some_and(|recorded| current.continues(recorded)) {
+        if current.is_enabled && !recorded.is_some_and(|recorded| current.continues(recorded)) {
+            // A higher version has just been enabled, and has its own crawl.
+            if recorded.is_some_and(|recorded| recorded.xattr_version >= current.xattr_version) {
+                self.quota.schedule_count(volume, brick)?;
+            }
             for (gfid, kind) in find_limits(Path::new(&brick.path), record.xattr_version)? {
                 if !record.limits.contains(&(gfid, kind)) && volume.require_quota(kind).is_ok() {
                     let change = QuotaChange::AddLimit(gfid, kind);
@@ -164,6 +173,7 @@ mod tests {
             volume_id: Uuid::nil(),
             xattr_version: 1,
             conf_version: 5,
+            is_enabled: true,
         };
         let later = ListState { conf_version: 6, ..earlier };
         assert!(later.continues(earlier));
@@ -173,6 +183,7 @@ mod tests {
             ListState { refounding: Some(9), ..later },
             ListState { volume_id: Uuid::max(), ..later },
             ListState { xattr_version: 2, ..later },
+            ListState { is_enabled: false, ..later },
         ] {
             assert!(!other.continues(earlier), "{other:?}");
         }

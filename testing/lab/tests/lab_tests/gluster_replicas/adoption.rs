@@ -126,6 +126,29 @@ fn bricks_and_mounts_that_outlast_a_restore_do_not_follow_an_outdated_definition
 }
 
 #[test]
+fn files_count_again_when_a_restore_brings_quota_back() {
+    if !can_run("files_count_again_when_a_restore_brings_quota_back") {
+        return;
+    }
+    let lab = pool("recount");
+    lab.inside("a", "mount -t glusterfs a:/v /v; mkdir /v/d; head -c 4M /dev/urandom > /v/d/f; umount /v");
+    let is_counted = "gluster volume quota v list /d | grep ' 4.0MB '";
+    gluster(&lab, "a", "volume quota v enable");
+    lab.wait_until(TIMEOUT, "a", is_counted);
+    for server in ALL {
+        lab.wait_until(TIMEOUT, server, "test -z \"$(ls /var/lib/glusterd/vols/v/run/quota)\"");
+    }
+    on_all(&lab, "lockstep backup create /root/old");
+    gluster(&lab, "a", "volume quota v disable");
+    for server in ALL {
+        lab.wait_until(TIMEOUT, server, "! getfattr -m quota.size /bricks/v | grep .");
+    }
+    restore_all(&lab, "old");
+    gluster(&lab, "a", "adopt");
+    lab.wait_until(TIMEOUT, "a", is_counted);
+}
+
+#[test]
 fn no_backup_is_written_of_a_store_that_lacks_a_part_of_the_pool() {
     if !can_run("no_backup_is_written_of_a_store_that_lacks_a_part_of_the_pool") {
         return;

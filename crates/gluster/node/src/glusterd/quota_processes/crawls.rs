@@ -46,19 +46,30 @@ impl QuotaProcesses {
         let is_counted =
             was_on && is_same_version && options::is_on(&stored.0, INODE_QUOTA) == volume.has_inode_quota();
         let needs_cleaning = was_on && !(volume.has_quota() && is_same_version);
-        fs::create_dir_all(directory.join("run/quota"))?;
         for brick in self.local.bricks(volume) {
             let is_new = !self.local.settings.brick_store(&volume.name, brick).exists();
             let needs_counting = volume.has_quota() && (!is_counted || is_new);
             for (crawl, is_needed) in [(COUNT, needs_counting), (CLEAN, needs_cleaning)] {
-                let task_file = self.task_file(volume, brick, crawl);
                 if is_needed {
-                    stop(&task_file);
-                    write_atomically(&task_file, b"", 0o600)?;
+                    self.schedule(volume, brick, crawl)?;
                 }
             }
         }
         Ok(())
+    }
+
+    /// Has a brick count its files, although the configuration has not changed.
+    pub fn schedule_count(&self, volume: &Volume, brick: &Brick) -> io::Result<()> {
+        let _guard = self.stored.lock();
+        self.schedule(volume, brick, COUNT)
+    }
+
+    /// The caller holds the lock of `stored`.
+    fn schedule(&self, volume: &Volume, brick: &Brick, crawl: &str) -> io::Result<()> {
+        fs::create_dir_all(self.local.settings.volume_directory(&volume.name).join("run/quota"))?;
+        let task_file = self.task_file(volume, brick, crawl);
+        stop(&task_file);
+        write_atomically(&task_file, b"", 0o600)
     }
 
     /// Starts the volume's pending crawls, and stops those that cannot run now. The caller holds the lock of `stored`.
