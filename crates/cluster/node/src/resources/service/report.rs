@@ -53,7 +53,7 @@ impl PolledStatus {
     fn complete(&mut self, status: &mut Status, is_member: impl Fn(&str) -> bool) {
         self.last_seen.extend(status.reports.clone());
         self.continuing.extend(status.reports.keys().cloned());
-        // Between two coordinators, nobody has judged a node that has just left.
+        // A status without a coordinator does not say whether a lost node is unclean, so its last report stays.
         if status.coordinator.is_some() {
             self.continuing.retain(|node| is_member(node) || status.unjudged.contains(node));
         }
