@@ -185,19 +185,31 @@ fn a_flipped_bit_is_silent_and_can_be_put_back() {
     assert_eq!(sum(), zeroes);
 }
 
-/// Returns the process ids of `lockstep lab store`, the daemon that serves the virtual disks of the test lab.
-/// Its supervisor process comes first.
-fn store(lab: &TestLab) -> Vec<i32> {
-    let listing = std::fs::read_dir("/proc").expect("proc").flatten();
+/// The processes of `lockstep lab store`, the daemon that serves the virtual disks of the test lab.
+#[derive(Clone, Copy, Debug)]
+struct Store {
+    supervisor: i32,
+    worker: i32,
+}
+
+/// Returns the processes of the lab's store, or `None` while it has no worker. The worker is recognised as the child,
+/// because process ids wrap around and so give no order.
+fn store(lab: &TestLab) -> Option<Store> {
     let words = ["lockstep", "lab", "store", "--lab", lab.name(), ""].join("\0");
-    let mut pids: Vec<i32> = listing
-        .filter(|entry| {
-            std::fs::read(entry.path().join("cmdline")).is_ok_and(|cmdline| cmdline == words.as_bytes())
-        })
+    let is_store = |pid: i32| {
+        std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|cmdline| cmdline == words.as_bytes())
+    };
+    let listing = std::fs::read_dir("/proc").expect("proc").flatten();
+    listing
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-        .collect();
-    pids.sort_unstable();
-    pids
+        .filter(|pid| is_store(*pid))
+        .filter_map(|worker| Some(Store { supervisor: parent_of(worker)?, worker }))
+        .find(|store| is_store(store.supervisor))
+}
+
+fn parent_of(pid: i32) -> Option<i32> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
 }
 
 fn kill(pid: i32) {
@@ -219,11 +231,10 @@ fn a_killed_store_is_taken_over() {
         dd if=/dev/xvdb bs=1M count=200 iflag=direct status=none | cmp - /run/data && echo same",
     );
     for _ in 0..3 {
-        let before = store(&lab);
-        let [supervisor, worker] = before[..] else { panic!("two processes: {before:?}") };
-        kill(worker);
+        let before = store(&lab).expect("the store runs");
+        kill(before.worker);
         let end = Instant::now() + TIMEOUT;
-        while !matches!(store(&lab)[..], [first, second] if first == supervisor && second != worker) {
+        while !store(&lab).is_some_and(|now| now.supervisor == before.supervisor && now.worker != before.worker) {
             assert!(Instant::now() < end, "no new worker started: {:?}", store(&lab));
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -239,7 +250,7 @@ fn a_killed_store_is_taken_over() {
     lab.wait_until(TIMEOUT, "server", "test -b /dev/xvdb1");
 
     // Without the supervisor, requests fail instead of hanging, and a power cycle recovers.
-    kill(store(&lab)[0]);
+    kill(store(&lab).expect("the store runs").supervisor);
     lab.wait_until(TIMEOUT, "server", &format!("! {}", reading(0)));
     lab.nova(&["reboot", "--hard", "server"]);
     lab.inside("server", &reading(0));
