@@ -213,7 +213,7 @@ fn scenarios(workspace: &Workspace, name: Option<&str>, options: &InteropOptions
         ..
     } = options;
     // Scenarios use the load generator of the crate `mirror`.
-    let programs = workspace.build_programs(&["interop", "lockstep", "mirror"], Profile::Dev)?;
+    let programs = workspace.build_programs(&["interop", "lockstep", "checked-writer"], Profile::Dev)?;
     let mut interop = Command::new(programs.join("interop"));
     interop.env("LOCKSTEP", programs.join("lockstep"));
     interop.args(name).args(["--partition", partition]);
@@ -287,7 +287,7 @@ pub fn sim_seed(workspace: &Workspace, engine: &str, seed: u64) -> anyhow::Resul
 /// Injects one kind of fault repeatedly into lab servers under a verified load.
 pub fn campaign(workspace: &Workspace, what: &str, count: usize, seed: Option<u64>) -> anyhow::Result<bool> {
     setup::quietly("lab")?;
-    let programs = workspace.build_programs(&["mirror", "lockstep"], Profile::Dev)?;
+    let programs = workspace.build_programs(&["mirror", "lockstep", "checked-writer"], Profile::Dev)?;
     let mut campaign = Command::new(programs.join("mirror-campaign"));
     campaign.env("LOCKSTEP", programs.join("lockstep")).args([what, "--count", &count.to_string()]);
     if let Some(seed) = seed {

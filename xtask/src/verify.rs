@@ -106,7 +106,7 @@ fn check_packages(
     phases.run("unit", || tests.unit(tally))?;
     if tests.has_lab_tests() {
         phases.run("lab", || {
-            workspace.build_programs(&["lockstep"], Profile::Dev)?;
+            workspace.build_programs(&["lockstep", "checked-writer"], Profile::Dev)?;
             lab_tests(workspace, tests, tally)
         })?;
     }

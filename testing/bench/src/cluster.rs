@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use fixtures::TestLab;
+use fixtures::cluster;
 use mirror::site::{FAULTS, Fault, Site, Stack};
-use testing_lab::TestLab;
-use testing_lab::cluster;
 
 use crate::Effort;
 use crate::figure::{Figure, Goal};
@@ -48,8 +48,7 @@ fn downtime(site: &Site, fault: &Fault, runs: usize) -> [Figure; 2] {
 
 /// Measures one daemon's CPU use and outgoing traffic in an idle cluster of `nodes`.
 fn idle(nodes: usize) -> [Figure; 2] {
-    let lab = TestLab::new("idle");
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    let lab = TestLab::with_network("idle");
     let names: Vec<String> = (0..nodes).map(|index| format!("n{index}")).collect();
     names.iter().for_each(|name| lab.boot(name, &["net"]));
     let address =

@@ -35,7 +35,7 @@ fn measure(fsck: &Fsck, options: &str, image: &Path) -> anyhow::Result<[f64; 2]>
 }
 
 pub fn run(effort: Effort, files: u64) -> anyhow::Result<Report> {
-    let checkers = [Fsck::original()?, Fsck::of_lockstep(testing_lab::program().as_ref())];
+    let checkers = [Fsck::original()?, Fsck::of_lockstep(fixtures::program().as_ref())];
     let image = tempfile::NamedTempFile::new()?;
     image.as_file().set_len(files * BLOCK_BYTES * 2 + SPARE_BYTES)?;
     let device = FileDevice::open(image.path(), true)?;

@@ -23,7 +23,8 @@ mod two_clients;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use interop::suites::gluster_servers::{Implementation, version};
+use fixtures::container_pool::Implementation;
+use interop::suites::gluster_servers::version;
 use interop::uml::Segment;
 
 use crate::Effort;

@@ -112,7 +112,7 @@ enum Benchmark {
     /// Measure failover time and the cost of an idle cluster
     Cluster {
         /// The token timeout in milliseconds
-        #[arg(long, value_name = "NUMBER", default_value_t = testing_lab::cluster::TOKEN_MS)]
+        #[arg(long, value_name = "NUMBER", default_value_t = fixtures::cluster::TOKEN_MS)]
         token_ms: u64,
         /// Inject each fault this many times, instead of 50 or once with --quick
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..))]

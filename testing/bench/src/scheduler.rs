@@ -33,7 +33,7 @@ pub fn run(effort: Effort) -> anyhow::Result<Report> {
 }
 
 fn ours(file: &Path) -> Command {
-    let mut command = Command::new(testing_lab::program());
+    let mut command = Command::new(fixtures::program());
     command.args(["crm_simulate", "--xml-file"]).arg(file);
     command
 }

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use fixtures::subprocess::Finished;
 
-use crate::subprocess::Finished;
 use crate::tutorial::{Host, ResourceConfig};
 
 /// The time limit for a script on a DRBD test node. It is longer than any wait inside a script.

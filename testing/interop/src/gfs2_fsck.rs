@@ -7,8 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
-
-use crate::subprocess::{self, Finished};
+use fixtures::subprocess::{self, Finished};
 
 const TIME_MAX: Duration = Duration::from_secs(300);
 

@@ -3,10 +3,9 @@
 //!
 //! A suite is a table of scenarios. It prints one line per scenario, `ok|FAIL|skip NAME seconds`, with the
 //! details of a failure indented below, and ends with a summary line.
-
+//!
 //! The benchmarks reuse this crate's nodes and network segments.
 
-mod container;
 pub mod drbd_node;
 pub mod file_lock;
 mod gfs2_fsck;
@@ -18,10 +17,7 @@ pub mod loop_device;
 pub mod qemu;
 mod relay;
 pub mod scenario;
-mod site;
-mod subprocess;
 pub mod suites;
 pub mod tutorial;
 pub mod uml;
-
-pub use lockstep::path as program_under_test;
+mod versions;

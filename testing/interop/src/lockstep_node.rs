@@ -4,12 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
+use fixtures::container::Container;
+use fixtures::subprocess::Finished;
 
-use crate::container::Container;
 use crate::drbd_node::DrbdNode;
-use crate::lockstep;
 use crate::loop_device::LoopDevice;
-use crate::subprocess::Finished;
 use crate::tutorial::Host;
 use crate::uml::Segment;
 
@@ -51,7 +50,7 @@ impl LockstepNode {
         std::fs::create_dir_all(shared_dir)?;
         let device = LoopDevice::bind(disk)?;
         let container =
-            Container::start(SETUP_SCRIPT, &[seat.name(), &lockstep::path().display().to_string()])?;
+            Container::start(SETUP_SCRIPT, &[seat.name(), &fixtures::program().display().to_string()])?;
         segment.plug_namespace(&bridge_port(seat), container.init())?;
         let directory = shared_dir.to_owned();
         let mut node = Self { seat, container, device, directory, protocol_max: None };

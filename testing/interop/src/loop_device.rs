@@ -6,8 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Context;
-
-use crate::subprocess::output;
+use fixtures::subprocess::output;
 
 /// A loop device that detaches itself when its last user closes it, so it does not outlive a killed test.
 pub struct LoopDevice {

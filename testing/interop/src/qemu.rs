@@ -9,8 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-
-use crate::subprocess::{self};
+use fixtures::subprocess;
 
 const INSTALL_SCRIPT: &str = include_str!("qemu/install.sh");
 const INSTALL_TIME_MAX: Duration = Duration::from_secs(1200);

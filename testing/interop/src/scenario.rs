@@ -7,10 +7,10 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
+use fixtures::subprocess;
 use parking_lot::Mutex;
 
 use crate::lockstep;
-use crate::subprocess;
 use crate::suites::gfs2_mixed::Implementation;
 use crate::suites::{fstests, hosts};
 

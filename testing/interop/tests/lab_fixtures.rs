@@ -6,7 +6,7 @@ use std::path::Path;
 use interop::suites::release::stored::{self, Kind};
 
 fn open(test: &str, release: &str, kind: &Kind) {
-    if testing_lab::can_run(test) {
+    if fixtures::can_run(test) {
         kind.open(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(release));
     }
 }

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use testing_lab::TestLab;
-
-use crate::load::Load;
-use crate::pair::{Pair, PairOptions};
+use fixtures::TestLab;
+use fixtures::pair::{Pair, PairOptions};
+use fixtures::writer::{self, Attached};
 
 /// How long the test waits for the next acknowledged write. It is longer than a killed DRBD worker takes to
 /// restart and reconnect to its peer.
@@ -51,11 +50,12 @@ fn await_successor(lab: &TestLab, server: &str, before: &str) {
 ///
 /// # Panics
 /// If the writer stalls, a record is missing or duplicated, or the disks differ.
-pub fn run(name: &'static str, deaths: &[(&str, Death)], random: &mut Rng, mirror_load: &str) {
-    let pair = Pair::mirrored(PairOptions::small(name), mirror_load);
+pub fn run(name: &'static str, deaths: &[(&str, Death)], random: &mut Rng) {
+    let pair = Pair::mirrored(PairOptions::small(name));
     let lab = &pair.lab;
     lab.inside("drbd0", "mkfs.ext4 -q /dev/drbd0 && mkdir -p /drbd && mount /dev/drbd0 /drbd");
-    let mut load = Load::start(lab, "drbd0", "append /drbd/log");
+    writer::install(lab.server("drbd0"));
+    let mut load = Attached::start(lab.server("drbd0"), "records /drbd/log");
     let mut acknowledged = load.next_lines(ACKNOWLEDGE_TIMEOUT);
     for (round, (server, death)) in (1_usize..).zip(deaths) {
         let earlier = deaths[..round - 1].iter().filter(|(other, _)| other == server).count();
@@ -80,9 +80,10 @@ pub fn run(name: &'static str, deaths: &[(&str, Death)], random: &mut Rng, mirro
     acknowledged.extend(load.stop());
     assert_eq!(lab.inside("drbd0", "grep -c ' /drbd ext4 rw' /proc/mounts"), "1\n", "remounted read-only");
     let log = lab.inside("drbd0", "cat /drbd/log");
-    let expected: Vec<String> = (0..acknowledged.len()).map(|number| number.to_string()).collect();
-    assert!(acknowledged == expected, "acknowledgements are missing or doubled");
-    assert!(log.lines().eq(expected.iter().map(String::as_str)), "records are missing or doubled");
+    let numbers = || 1..=acknowledged.len();
+    let reports = numbers().map(|number| format!("synced /drbd/log {number}"));
+    assert!(reports.eq(acknowledged.iter().cloned()), "acknowledgements are missing or doubled");
+    assert!(log.lines().eq(numbers().map(|number| number.to_string())), "records are missing or doubled");
     lab.inside("drbd0", "umount /drbd && e2fsck -fn /dev/drbd0 && drbdadm secondary r0");
     let disks = pair.down_and_read();
     assert!(disks[0] == disks[1], "the disks differ");

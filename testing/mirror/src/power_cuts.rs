@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use checked_writer::Ledger;
 use fastrand::Rng;
-
-use crate::ledger::Ledger;
-use crate::load::Load;
-use crate::pair::{Pair, PairOptions, SERVERS};
+use fixtures::pair::{Pair, PairOptions, SERVERS};
+use fixtures::writer::{self, Attached};
 
 /// How long the power cut test waits for the next acknowledged write. It is longer than DRBD takes to detect
 /// the loss of its peer.
@@ -48,16 +47,21 @@ pub struct PowerCuts {
 ///
 /// # Panics
 /// If a write is lost or the disks differ.
-pub fn run(options: PowerCuts, mirror_load: &str) {
+pub fn run(options: PowerCuts) {
     let PowerCuts { name, volume_type, rounds, seed } = options;
     let mut random = Rng::with_seed(seed);
-    let pair = Pair::mirrored(PairOptions { volume_type, ..PairOptions::small(name) }, mirror_load);
+    let pair = Pair::mirrored(PairOptions { volume_type, ..PairOptions::small(name) });
+    SERVERS.iter().for_each(|server| writer::install(pair.lab.server(server)));
     let mut ledger = Ledger::default();
     let mut primary = 0;
     for (round, victim) in (1_u64..).zip(victims(rounds, &mut random)) {
         let load = |primary: usize, part: u64, random: &mut Rng| {
-            let words = format!("stamps /dev/drbd0 {} {}", random.u64(..), round << 40 | part << 32);
-            Load::start(&pair.lab, SERVERS[primary], &words)
+            let words = format!(
+                "scatter /dev/drbd0 --seed {} --first-version {}",
+                random.u64(..),
+                round << 40 | part << 32
+            );
+            Attached::start(pair.lab.server(SERVERS[primary]), &words)
         };
         let mut load_now = load(primary, 0, &mut random);
         let mut lines = load_now.next_lines(ACKNOWLEDGE_TIMEOUT);

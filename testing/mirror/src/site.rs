@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use cluster_cib::{Element, crm};
 use conf::Sources;
-use testing_lab::CloudApi;
-use testing_lab::cluster::{self, Witness};
+use fixtures::CloudApi;
+use fixtures::cluster::{self, Witness};
+use fixtures::pair::{Pair, PairOptions, SERVERS, quick_resource};
 
-use crate::pair::{Pair, PairOptions, SERVERS, quick_resource};
 pub use faults::{FAULTS, Fault};
 
 const NODES: [(&str, &str); 3] = [("drbd0", "172.16.16.4"), ("drbd1", "172.16.16.3"), ("w", "172.16.16.2")];
@@ -112,13 +112,7 @@ impl Site {
         let lab = &site.pair.lab;
         if stack.has_witness() {
             let witness = Witness { server: "w", address: NODES[2].1 };
-            cluster::configure_with_witness(lab, &NODES[..2], Some(&witness));
-            for (server, _) in NODES {
-                lab.inside(
-                    server,
-                    &format!("sed -i 's/token: .*/token: {token_ms}/' /etc/corosync/corosync.conf"),
-                );
-            }
+            cluster::configure(lab, &NODES[..2], Some(&witness), token_ms);
             cluster::start_configured(lab, &NODES[..2], Some(&witness));
         } else {
             cluster::corosync(lab, &NODES);

@@ -1,12 +1,11 @@
 //! Test fixture: a replicated GlusterFS volume with bricks on two servers. A third server is its client and
 //! the pool's third voter.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::time::{Duration, Instant};
 
-use testing_lab::TestLab;
-
-use crate::load::LOAD;
+use fixtures::TestLab;
+use fixtures::writer::{self, PROGRAM};
 
 /// The names of the two lab servers that hold the GlusterFS test volume's bricks.
 pub const BRICKS: [&str; 2] = ["brick0", "brick1"];
@@ -34,16 +33,13 @@ impl Volume {
     /// # Panics
     /// If a command fails.
     #[track_caller]
-    pub fn mounted(test: &str, image: &str, mirror_load: &str) -> Self {
-        let lab = TestLab::new(test);
-        lab.nova(&["network-create", "net", "10.1.0.0/24"]);
-        let file = format!("{LOAD}={mirror_load}");
+    pub fn mounted(test: &str, image: &str) -> Self {
+        let lab = TestLab::with_network(test);
         let boot = ["boot", "--image", image, "--flavor", "3", "--no-public", "--no-service-net"];
-        let boot = [&boot[..], &["--nic", "net-id=net", "--file", &file]].concat();
+        let boot = [&boot[..], &["--nic", "net-id=net"]].concat();
         for server in BRICKS {
-            lab.nova(&["volume-create", "--display-name", server, "--volume-type", "volatile", "1"]);
             lab.nova(&[&boot[..], &[server]].concat());
-            lab.nova(&["volume-attach", server, server, "/dev/xvdb"]);
+            lab.add_disk_of_type("volatile", server, server, "/dev/xvdb");
             let words = "mkfs.ext4 -q /dev/xvdb && mkdir /bricks && echo '/dev/xvdb /bricks ext4 noatime 0 0' >> /etc/fstab && \
                          mount /bricks && chkconfig glusterd on && service glusterd start";
             lab.inside(server, words);
@@ -56,10 +52,11 @@ impl Volume {
              mkdir -p {MOUNT} && glusterfs -s 10.1.0.2 --volfile-id v {MOUNT}"
         );
         lab.inside(CLIENT, &words);
+        writer::install(lab.server(CLIENT));
         Self { lab }
     }
 
-    /// Lists the files that `mirror-load files` wrote under a directory, as lines of `PATH:CONTENT`. Fails on
+    /// Lists the files under a directory, as lines of `PATH:CONTENT`. Fails on
     /// a client that has not reconnected to its bricks.
     fn contents(&self, server: &str, directory: &str) -> Result<String, String> {
         let words = "find . -path './.glusterfs*' -prune -o -type f -exec grep -H '' {} + | sort";
@@ -67,8 +64,8 @@ impl Volume {
         if answer.status == 0 { Ok(answer.text()) } else { Err(format!("{server}: {}", answer.stderr)) }
     }
 
-    /// Waits until the GlusterFS client and both bricks have identical contents, including every acknowledged
-    /// file.
+    /// Waits until the GlusterFS client and both bricks have identical contents, including every record that
+    /// the writers have reported in the lines `acknowledged`.
     ///
     /// With `full_heal`, it also requests a full heal. That is needed after a brick has lost entries that it
     /// had acknowledged but not made durable, because those are not marked for healing.
@@ -98,14 +95,17 @@ impl Volume {
             return Err(info);
         }
         let seen = self.contents(CLIENT, MOUNT)?;
-        let names = |line: &'_ str| line.rsplit_once('/').map(|(_, name)| name.to_owned());
-        let found: HashSet<String> = seen.lines().filter_map(names).collect();
-        let is_lost = |number: &&String| {
-            ["log", number].iter().any(|name| !found.contains(&format!("{name}:{number}")))
-        };
-        let lost: Vec<&String> = acknowledged.iter().filter(is_lost).collect();
-        if !lost.is_empty() {
-            return Err(format!("{} of {} files are lost: {lost:?}", lost.len(), acknowledged.len()));
+        let logs: BTreeSet<&str> = acknowledged.iter().filter_map(|line| line.split(' ').nth(1)).collect();
+        for log in logs {
+            let synced = last_synced(acknowledged, log);
+            let count = self.lab.ssh(CLIENT, &format!("{PROGRAM} count {log} --files --last {synced}"));
+            if count.text().trim() != synced.to_string() {
+                return Err(format!(
+                    "of {synced} records in {log}, {} are whole: {}",
+                    count.text(),
+                    count.stderr
+                ));
+            }
         }
         BRICKS.into_iter().try_for_each(|server| {
             match difference(&self.contents(server, "/bricks/v")?, &seen) {
@@ -114,6 +114,13 @@ impl Volume {
             }
         })
     }
+}
+
+/// The last record of `log` that was synced. A writer's error after the loss of all bricks is no fault, so this reads
+/// only the syncs.
+fn last_synced(lines: &[String], log: &str) -> u64 {
+    let prefix = format!("synced {log} ");
+    lines.iter().filter_map(|line| line.strip_prefix(&prefix)?.parse().ok()).max().unwrap_or_default()
 }
 
 /// The lines that occur in only one of the two texts, if any.

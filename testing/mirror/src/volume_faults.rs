@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use fastrand::Rng;
+use fixtures::writer::Attached;
 
-use crate::load::Load;
 use crate::volume::{BRICKS, CLIENT, MOUNT, TIMEOUT, Volume};
 
 /// The pgrep(1) pattern for a brick process.
@@ -108,12 +108,13 @@ fn inject(volume: &Volume, fault: Fault, server: &str, meanwhile: impl FnOnce() 
 /// # Panics
 /// If an fsynced file is missing anywhere, the bricks differ, or the client gets an error while a brick is
 /// up.
-pub fn run(name: &str, image: &str, faults: &[Fault], random: &mut Rng, mirror_load: &str) {
-    let volume = Volume::mounted(name, image, mirror_load);
+pub fn run(name: &str, image: &str, faults: &[Fault], random: &mut Rng) {
+    let volume = Volume::mounted(name, image);
     let mut acknowledged: Vec<String> = Vec::new();
     for (round, &fault) in (1_u32..).zip(faults) {
         let server = BRICKS[random.usize(..2)];
-        let mut load = Load::start(&volume.lab, CLIENT, &format!("files {MOUNT} {}", u64::from(round) << 20));
+        let mut load =
+            Attached::start(volume.lab.server(CLIENT), &format!("records {MOUNT}/log-{round} --files"));
         let before = acknowledged.len();
         acknowledged.extend(load.next_lines(TIMEOUT));
         acknowledged.extend(load.lines_during(Duration::from_millis(random.u64(..1000))));

@@ -131,6 +131,8 @@ const LAYERS: &[(Layer, &[&str])] = &[
         &[
             "bench",
             "certificates",
+            "checked-writer",
+            "fixtures",
             "fuzz",
             "gfs2-images",
             "history",

@@ -37,7 +37,7 @@ pub fn changes_nothing(site: &Site, playbook: &Playbook<'_>, names: &[&'static s
 
 #[test]
 fn part_a_with_tls_survives_a_second_run_and_a_power_cut() {
-    if !testing_lab::can_run("part_a_with_tls_survives_a_second_run_and_a_power_cut") {
+    if !fixtures::can_run("part_a_with_tls_survives_a_second_run_and_a_power_cut") {
         return;
     }
     let site = pair("ansible-a");
@@ -60,7 +60,7 @@ fn part_a_with_tls_survives_a_second_run_and_a_power_cut() {
 
 #[test]
 fn part_b_grows_gets_tls_and_survives_a_second_run() {
-    if !testing_lab::can_run("part_b_grows_gets_tls_and_survives_a_second_run") {
+    if !fixtures::can_run("part_b_grows_gets_tls_and_survives_a_second_run") {
         return;
     }
     let mut site = Site::new("ansible-b", &[("servers", "192.168.25.0/24"), ("clients", "192.168.50.0/24")]);
@@ -89,7 +89,7 @@ fn part_b_grows_gets_tls_and_survives_a_second_run() {
     playbook.refuses(&[], &["Requiring TLS would cut off glusterd"]);
     site.all("if [ -e /usr/bin/lockstep ]; then lockstep stop mounts; lockstep stop daemons; fi");
     playbook.run();
-    server.expect("gluster volume info", 0, &["2 x 2 = 4", "server.ssl: on", "192.168.50.7"]);
+    server.says(0, "gluster volume info", &["2 x 2 = 4", "server.ssl: on", "192.168.50.7"]);
     changes_nothing(&site, &playbook, FARM);
     head.run(served);
 
@@ -101,7 +101,7 @@ fn part_b_grows_gets_tls_and_survives_a_second_run() {
 
 #[test]
 fn existing_data_and_wrong_variables_stop_all_hosts() {
-    if !testing_lab::can_run("existing_data_and_wrong_variables_stop_all_hosts") {
+    if !fixtures::can_run("existing_data_and_wrong_variables_stop_all_hosts") {
         return;
     }
     let site = pair("ansible-refusals");
@@ -132,7 +132,7 @@ fn existing_data_and_wrong_variables_stop_all_hosts() {
 
 #[test]
 fn ext4_from_the_rpm_keeps_its_data_when_the_first_host_is_replaced() {
-    if !testing_lab::can_run("ext4_from_the_rpm_keeps_its_data_when_the_first_host_is_replaced") {
+    if !fixtures::can_run("ext4_from_the_rpm_keeps_its_data_when_the_first_host_is_replaced") {
         return;
     }
     let site = pair("ansible-ext4");

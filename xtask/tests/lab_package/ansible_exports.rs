@@ -39,7 +39,7 @@ fn site_with(test: &str, names: &[&'static str], packages: &[&str]) -> Site {
 
 #[test]
 fn nfs_moves_after_a_power_cut() {
-    if !testing_lab::can_run("nfs_moves_after_a_power_cut") {
+    if !fixtures::can_run("nfs_moves_after_a_power_cut") {
         return;
     }
     let names = ["alpha", "bravo"];
@@ -71,7 +71,7 @@ fn nfs_moves_after_a_power_cut() {
 
 #[test]
 fn smb_serves_a_volume_from_two_hosts() {
-    if !testing_lab::can_run("smb_serves_a_volume_from_two_hosts") {
+    if !fixtures::can_run("smb_serves_a_volume_from_two_hosts") {
         return;
     }
     let names = ["alpha", "bravo", "charlie"];

@@ -1,6 +1,6 @@
 //! GFS2 on a dual-primary mirror in a cluster: `alpha` mounts it from fstab, `bravo` by hand.
 
-use crate::site::{EXAMPLES, INSTALL, Site};
+use crate::site::{Checks, EXAMPLES, INSTALL, Site};
 
 const BY_HAND: &str = "mount -t gfs2 /dev/drbd0 /srv/shared";
 
@@ -16,7 +16,7 @@ END";
 
 #[test]
 fn a_shared_file_system_survives_upgrade_and_reboots() {
-    if !testing_lab::can_run("a_shared_file_system_survives_upgrade_and_reboots") {
+    if !fixtures::can_run("a_shared_file_system_survives_upgrade_and_reboots") {
         return;
     }
     let site = Site::boot("deb-cluster", &["alpha", "bravo"], &["xvdb", "xvdc"]);
@@ -34,7 +34,7 @@ fn a_shared_file_system_survives_upgrade_and_reboots() {
         "changed on disk",
         "to do:",
     ];
-    alpha.expect(INSTALL, 0, &expected);
+    alpha.says(0, INSTALL, &expected);
     alpha.writers_progress("shared");
     // The old cluster daemon still runs its agents, although its file is gone.
     alpha.run(MANAGED);
@@ -44,7 +44,7 @@ fn a_shared_file_system_survives_upgrade_and_reboots() {
         "export LOCKSTEP_RUN=/run/other; old=/proc/$(systemctl show --value -p MainPID corosync)/exe
         $old drbdsetup new-resource r; drbdsetup down r; lockstep drbd stop",
     );
-    alpha.expect("cp /run/corosync.conf /etc/corosync/; lockstep upgrade", 0, &["upgraded: cluster daemon"]);
+    alpha.says(0, "cp /run/corosync.conf /etc/corosync/; lockstep upgrade", &["upgraded: cluster daemon"]);
     alpha.writers_progress("shared");
     bravo.writers_progress("shared");
 
@@ -53,14 +53,14 @@ fn a_shared_file_system_survives_upgrade_and_reboots() {
         ("unmounted /srv/shared", "Stopping corosync.service"),
         ("unmounted /srv/shared", "Stopping drbd.service"),
     ];
-    bravo.reboot(&order);
+    bravo.reboot_in_order(&order);
     alpha.writers_progress("shared");
     bravo.await_mirrors();
     bravo.run(BY_HAND);
     bravo.nothing_is_lost("shared");
 
     bravo.start_writers("shared");
-    alpha.reboot(&[
+    alpha.reboot_in_order(&[
         ("Stopped lockstep-mounts.service", "Stopping corosync.service"),
         ("Stopping corosync.service", "srv-managed.mount: Deactivated"),
     ]);

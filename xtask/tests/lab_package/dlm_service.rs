@@ -1,12 +1,12 @@
 //! `dlm.service` beside Debian's Corosync, without Pacemaker.
 
-use crate::site::{EXAMPLES, INSTALL, Site};
+use crate::site::{Checks, EXAMPLES, INSTALL, Site};
 
 const IS_MOUNTED: &str = "grep '/srv/shared fuseblk.gfs2' /proc/mounts";
 
 #[test]
 fn a_node_with_gfs2_in_fstab_reboots_without_being_fenced() {
-    if !testing_lab::can_run("a_node_with_gfs2_in_fstab_reboots_without_being_fenced") {
+    if !fixtures::can_run("a_node_with_gfs2_in_fstab_reboots_without_being_fenced") {
         return;
     }
     let site = Site::boot("dlm-service", &["alpha", "bravo"], &["xvdb"]);
@@ -34,7 +34,7 @@ fn a_node_with_gfs2_in_fstab_reboots_without_being_fenced() {
     alpha.wait("journalctl -u dlm | grep 'ignored a signal to exit'");
     alpha.writers_progress("shared");
 
-    alpha.reboot(&[
+    alpha.reboot_in_order(&[
         ("unmounted /srv/shared", "Stopping dlm.service"),
         ("Stopped dlm.service", "Stopping corosync.service"),
     ]);
@@ -47,9 +47,5 @@ fn a_node_with_gfs2_in_fstab_reboots_without_being_fenced() {
     );
 
     bravo.run("lockstep dlm_tool leave data; systemctl stop corosync");
-    bravo.expect(
-        "systemctl show dlm -p ActiveState -p Result",
-        0,
-        &["ActiveState=inactive", "Result=success"],
-    );
+    bravo.says(0, "systemctl show dlm -p ActiveState -p Result", &["ActiveState=inactive", "Result=success"]);
 }

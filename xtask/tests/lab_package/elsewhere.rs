@@ -34,7 +34,7 @@ fn run_mirror(site: &Site, program: &str) -> String {
 
 #[test]
 fn the_debian_package_runs_the_mirror() {
-    if !testing_lab::can_run("the_debian_package_runs_the_mirror") {
+    if !fixtures::can_run("the_debian_package_runs_the_mirror") {
         return;
     }
     let site = pair("mirror-deb");
@@ -56,7 +56,7 @@ fn the_rpm_runs_the_mirror_on_glibc_2_34_without_io_uring() {
         eprintln!("skip {TEST}: no glibc 2.34, which `cargo xtask setup test` installs with micromamba");
         return;
     }
-    if !testing_lab::can_run(TEST) {
+    if !fixtures::can_run(TEST) {
         return;
     }
     let site = pair("mirror-rpm");
@@ -86,7 +86,7 @@ fn the_rpm_runs_the_mirror_on_glibc_2_34_without_io_uring() {
 /// Builds the last commit, or `$LOCKSTEP_TEST_COMMIT`, from nothing.
 #[test]
 fn cargo_install_from_git_runs_the_mirror() {
-    if !testing_lab::can_run("cargo_install_from_git_runs_the_mirror") {
+    if !fixtures::can_run("cargo_install_from_git_runs_the_mirror") {
         return;
     }
     let root = tempfile::tempdir().unwrap();

@@ -6,7 +6,9 @@ mod purge;
 
 use std::collections::BTreeSet;
 
-use crate::site::{EXAMPLES, INSTALL, Server, Site};
+use fixtures::Server;
+
+use crate::site::{EXAMPLES, INSTALL, Site};
 
 /// Defines `repack PACKAGE...`, which builds /root/PACKAGE.deb from each installed package, with its scripts.
 const REPACK: &str = r#"repack() { for p; do
@@ -28,7 +30,7 @@ fn take_over() -> String {
 
 #[test]
 fn the_package_leaves_the_originals_alone_and_goes_without_a_trace() {
-    if !testing_lab::can_run("the_package_leaves_the_originals_alone_and_goes_without_a_trace") {
+    if !fixtures::can_run("the_package_leaves_the_originals_alone_and_goes_without_a_trace") {
         return;
     }
     let site = Site::boot("deb-originals", &["alpha"], &[]);
@@ -42,7 +44,7 @@ fn the_package_leaves_the_originals_alone_and_goes_without_a_trace() {
     let files_before = files(&alpha);
     let originals_before = alpha.run(originals);
 
-    alpha.expect(INSTALL, 0, &["lockstep links enable"]);
+    alpha.says(0, INSTALL, &["lockstep links enable"]);
     assert_eq!(alpha.run(originals), originals_before);
     contents(&alpha);
     refusals(&alpha);
@@ -91,14 +93,14 @@ fn contents(server: &Server<'_>) {
         assert!(listed.lines().any(|line| line == path), "no {path}");
     }
     server.run("getent group lockstep-view lockstep-operate lockstep-admin; test -d /etc/lockstep/hooks.d");
-    server.expect("/usr/lib/ocf/resource.d/lockstep/drbd meta-data", 0, &["<resource-agent"]);
+    server.says(0, "/usr/lib/ocf/resource.d/lockstep/drbd meta-data", &["<resource-agent"]);
     server.run(&format!("for root in {EXAMPLES}/*/; do lockstep lint $root; done"));
 }
 
 fn refusals(server: &Server<'_>) {
-    server.expect("lockstep links enable drdb", 1, &["no product `drdb`", "drbd"]);
-    server.expect("lockstep links enable pcs", 1, &["needs `cluster`"]);
-    server.expect("touch /usr/local/sbin/tunegfs2; lockstep links enable all", 1, &["tunegfs2 exists"]);
+    server.says(1, "lockstep links enable drdb", &["no product `drdb`", "drbd"]);
+    server.says(1, "lockstep links enable pcs", &["needs `cluster`"]);
+    server.says(1, "touch /usr/local/sbin/tunegfs2; lockstep links enable all", &["tunegfs2 exists"]);
     server.run("rm /usr/local/sbin/tunegfs2; test ! -e /usr/local/sbin/drbdadm");
 }
 
@@ -111,7 +113,7 @@ fn links(server: &Server<'_>) {
     ));
     let verify = "systemd-analyze verify --man=no $(dpkg --listfiles lockstep | grep -o '[^/]*[.]service$')";
     assert_eq!(server.run(&format!("{verify} 2>&1")), "");
-    server.expect("lockstep links", 0, &["drbd     enabled", "pcs      disabled"]);
+    server.says(0, "lockstep links", &["drbd     enabled", "pcs      disabled"]);
     server.run(
         "for agent in linbit/drbd heartbeat/Filesystem pacemaker/controld; do
             test -L /usr/lib/ocf/resource.d/$agent; OCF_ROOT=/usr/lib/ocf /usr/lib/ocf/resource.d/$agent meta-data | grep '<parameter '
@@ -131,5 +133,5 @@ fn links(server: &Server<'_>) {
     let before = server.run(brick);
     server.run("systemctl restart glusterd; test /proc/$(< /run/glusterd.pid)/exe -ef /usr/bin/lockstep");
     assert_eq!(server.run(brick), before, "the original's brick survives the takeover");
-    server.expect("lockstep links disable gluster", 1, &["systemctl stop glusterd.service"]);
+    server.says(1, "lockstep links disable gluster", &["systemctl stop glusterd.service"]);
 }

@@ -1,9 +1,11 @@
 //! Debian's Corosync, Pacemaker, pcs and resource agents, configured as their own guides say, on Lockstep's DRBD, lock
 //! manager and GFS2. No resource and no handler names Lockstep.
 
-use testing_lab::CloudApi;
+use fixtures::CloudApi;
+use fixtures::Server;
+use fixtures::mirror;
 
-use crate::site::{EXAMPLES, INSTALL, Server, Site};
+use crate::site::{Checks, EXAMPLES, INSTALL, Site, records};
 
 const SINGLE_PRIMARY: &str = "disk { fencing resource-only; }";
 
@@ -35,6 +37,11 @@ const IS_PEER_BANNED: &str = "cibadmin --query --scope constraints | grep drbd-f
 
 const KILL_DRBD_WORKER: &str = "kill -9 $(pgrep -f '[d]rbd worker')";
 
+const HANDLERS: &str = r#"handlers {
+    fence-peer "/usr/lib/drbd/crm-fence-peer.sh";
+    after-resync-target "/usr/lib/drbd/crm-unfence-peer.sh";
+}"#;
+
 struct Cluster {
     /// Declared before `site` so that it is dropped first: dropping the lab checks for leftover processes.
     _cloud: CloudApi,
@@ -48,22 +55,14 @@ impl Cluster {
         let cluster = Self { _cloud: site.lab().cloud(), site };
         let site = &cluster.site;
         let alpha = cluster.site.server("alpha");
+        let hosts = [("alpha", "10.0.0.2"), ("bravo", "10.0.0.3")];
+        let resource = mirror::resource(0, "/dev/xvdb", hosts, &format!("{drbd_options}\n{HANDLERS}"));
+        let save_resource = mirror::save_script(0, &resource);
         site.all(&format!(
             "{INSTALL}; cp -r {EXAMPLES}/gfs2/etc/{{hosts,corosync}} /etc; mkdir /srv/shared
             rm -f /var/lib/pacemaker/cib/* /etc/corosync/authkey; (umask 077; seq 100 > /etc/corosync/authkey)
             ln -sf /usr/bin/lockstep /usr/sbin/fence_openstack
-            cat > /etc/drbd.d/r0.res << END
-resource r0 {{
-    device /dev/drbd0; disk /dev/xvdb; meta-disk internal;
-    {drbd_options}
-    handlers {{
-        fence-peer \"/usr/lib/drbd/crm-fence-peer.sh\";
-        after-resync-target \"/usr/lib/drbd/crm-unfence-peer.sh\";
-    }}
-    on alpha {{ address 10.0.0.2:7788; }}
-    on bravo {{ address 10.0.0.3:7788; }}
-}}
-END
+            {save_resource}
             lockstep links enable drbd gfs2 dlm"
         ));
         site.create_mirrors();
@@ -113,16 +112,9 @@ fn assert_undisturbed(server: &Server<'_>) {
     );
 }
 
-/// Checks from `reader` that the file of `writer`, which lost its power, has the lines that it had synced.
-#[track_caller]
-fn assert_synced_lines_survive(reader: &Server<'_>, writer: &str, written: &str) {
-    let synced = (written.trim().parse::<u64>().unwrap() - 1) / 5 * 5;
-    reader.run(&format!("cmp <(seq {synced}) <(head -n {synced} /srv/shared/{writer}-shared)"));
-}
-
 #[test]
 fn linbits_agent_and_handlers_fail_a_file_system_over() {
-    if !testing_lab::can_run("linbits_agent_and_handlers_fail_a_file_system_over") {
+    if !fixtures::can_run("linbits_agent_and_handlers_fail_a_file_system_over") {
         return;
     }
     let resources = format!("{FAILOVER}\nconstraint location fs prefers alpha=50");
@@ -133,19 +125,19 @@ fn linbits_agent_and_handlers_fail_a_file_system_over() {
     alpha.run("pcs constraint location remove location-fs-alpha-50");
     alpha.start_writers("shared");
 
-    alpha.expect(INSTALL, 0, &["\nupgraded: DRBD", "\nupgraded: GFS2"]);
+    alpha.says(0, INSTALL, &["\nupgraded: DRBD", "\nupgraded: GFS2"]);
     alpha.await_mirrors();
-    bravo.expect(INSTALL, 0, &["\nupgraded: DRBD"]);
+    bravo.says(0, INSTALL, &["\nupgraded: DRBD"]);
     bravo.await_mirrors();
     alpha.run(KILL_DRBD_WORKER);
     alpha.writers_progress("shared");
     assert_undisturbed(&alpha);
 
-    let written = alpha.run("cat /root/shared.count");
+    let acknowledged = records(alpha, "shared").reports(&[alpha]);
     cluster.site.lab().fault(&["power-cut", "alpha"]);
     bravo.wait(IS_MOUNTED);
     bravo.run(&format!("{IS_PEER_BANNED}; stonith_admin --history alpha | grep successful"));
-    assert_synced_lines_survive(&bravo, "alpha", &written);
+    records(alpha, "shared").assert_synced(&acknowledged, bravo);
 
     cluster.power_on("alpha");
     bravo.await_mirrors();
@@ -154,13 +146,13 @@ fn linbits_agent_and_handlers_fail_a_file_system_over() {
     bravo.start_writers("shared");
     bravo.run("pcs node standby bravo");
     alpha.wait(IS_MOUNTED);
-    let last = bravo.run("cat /root/shared.count");
-    alpha.run(&format!("seq {} | cmp - /srv/shared/bravo-shared", last.trim()));
+    let on_bravo = records(bravo, "shared");
+    on_bravo.assert_written(&on_bravo.reports(&[bravo]), alpha);
 }
 
 #[test]
 fn gfs2_on_two_primaries_survives_restarts_and_a_power_cut() {
-    if !testing_lab::can_run("gfs2_on_two_primaries_survives_restarts_and_a_power_cut") {
+    if !fixtures::can_run("gfs2_on_two_primaries_survives_restarts_and_a_power_cut") {
         return;
     }
     let cluster = Cluster::up("pcmk-shared", DUAL_PRIMARY, "-j 2 -t shared:data", ACTIVE_ACTIVE);
@@ -170,12 +162,12 @@ fn gfs2_on_two_primaries_survives_restarts_and_a_power_cut() {
         server.wait(IS_MOUNTED);
         server.start_writers("shared");
     }
-    alpha.expect("lockstep links disable dlm", 1, &["dlm_controld is running"]);
+    alpha.says(1, "lockstep links disable dlm", &["dlm_controld is running"]);
 
     bravo.run(KILL_DRBD_WORKER);
     bravo.writers_progress("shared");
     assert_undisturbed(&bravo);
-    alpha.expect(INSTALL, 0, &["\nupgraded: DRBD", "not upgraded: dlm_controld"]);
+    alpha.says(0, INSTALL, &["\nupgraded: DRBD", "not upgraded: dlm_controld"]);
     for server in [&alpha, &bravo] {
         server.writers_progress("shared");
     }
@@ -191,25 +183,25 @@ fn gfs2_on_two_primaries_survives_restarts_and_a_power_cut() {
     assert_undisturbed(&alpha);
 
     alpha.start_writers("shared");
-    let written = bravo.run("cat /root/shared.count");
+    let acknowledged = records(bravo, "shared").reports(&[bravo]);
     cluster.site.lab().fault(&["power-cut", "bravo"]);
     alpha.wait(&format!("{IS_PEER_BANNED}; stonith_admin --history bravo | grep successful"));
     alpha.writers_progress("shared");
-    assert_synced_lines_survive(&alpha, "bravo", &written);
+    records(bravo, "shared").assert_synced(&acknowledged, alpha);
 
     cluster.power_on("bravo");
     bravo.wait(IS_MOUNTED);
     bravo.start_writers("shared");
     alpha.writers_progress("shared");
     alpha.run("pcs resource ban fs-clone alpha --wait=80");
-    alpha.expect("mkfs.gfs2 -O -p lock_nolock /dev/drbd0", 1, &["shared:data is mounted in the cluster"]);
+    alpha.says(1, "mkfs.gfs2 -O -p lock_nolock /dev/drbd0", &["shared:data is mounted in the cluster"]);
     alpha.run("pcs resource disable fs-clone --wait=80");
     alpha.run("$(dpkg-divert --truename /usr/sbin/fsck.gfs2) -n /dev/drbd0");
 }
 
 #[test]
 fn our_dlm_stonith_has_pacemaker_fence_a_node_once() {
-    if !testing_lab::can_run("our_dlm_stonith_has_pacemaker_fence_a_node_once") {
+    if !fixtures::can_run("our_dlm_stonith_has_pacemaker_fence_a_node_once") {
         return;
     }
     let resources = "resource create dlm ocf:pacemaker:controld args='-s 0 -j 0' clone";

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use fixtures::program;
 use tempfile::TempDir;
-use testing_lab::program;
 
 use crate::site::{HERE, REPOSITORY, Site};
 

@@ -5,7 +5,7 @@
 
 use std::process::Command;
 
-use testing_lab::{can_run, program};
+use fixtures::{can_run, program};
 
 use crate::site::{INSTALL, REPOSITORY, Site};
 

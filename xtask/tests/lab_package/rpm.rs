@@ -2,8 +2,10 @@
 
 use std::process::Command;
 
+use fixtures::Server;
+
 use crate::originals::files;
-use crate::site::{AS_RED_HAT, EXAMPLES, Server, Site};
+use crate::site::{AS_RED_HAT, Checks, EXAMPLES, Site, records};
 
 /// Sets `$paths` to all paths that `lockstep links` diverts, as Red Hat's packages spell them.
 const DIVERTED: &str = r#"paths=$(lockstep links --json | grep -oP '"\K/(sbin|usr/lib)/[^"]*' | sed '/glusterfs/!s#^/sbin#/usr&#')"#;
@@ -13,7 +15,7 @@ fn a_binary_that_needs_a_newer_glibc_is_not_packaged() {
     let directory = tempfile::tempdir().unwrap();
     let rpm = directory.path().join("lockstep.rpm");
     let mut xtask = Command::new(env!("CARGO_BIN_EXE_xtask"));
-    xtask.args(["package", "--glibc=2.17", "--binary"]).arg(testing_lab::program()).arg("--output").arg(&rpm);
+    xtask.args(["package", "--glibc=2.17", "--binary"]).arg(fixtures::program()).arg("--output").arg(&rpm);
     let output = xtask.output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(error.contains("would not run on glibc 2.17") && error.contains("statx@GLIBC_2.28"), "{error}");
@@ -22,7 +24,7 @@ fn a_binary_that_needs_a_newer_glibc_is_not_packaged() {
 
 #[test]
 fn the_rpm_is_installed_upgraded_and_removed() {
-    if !testing_lab::can_run("the_rpm_is_installed_upgraded_and_removed") {
+    if !fixtures::can_run("the_rpm_is_installed_upgraded_and_removed") {
         return;
     }
     let site = Site::bare("rpm", &["alpha"], &["xvdb"]);
@@ -33,19 +35,20 @@ fn the_rpm_is_installed_upgraded_and_removed() {
     alpha.run(AS_RED_HAT);
     let before = files(&alpha);
 
-    alpha.expect("rpm --install 1.rpm", 0, &["lockstep links enable"]);
+    alpha.says(0, "rpm --install 1.rpm", &["lockstep links enable"]);
     assert_eq!(alpha.run("rpm --verify lockstep; rpm --query --list lockstep | sed /lockstep/d"), "");
     alpha.run("getent group lockstep-view; test -d /etc/lockstep/hooks.d; ! pgrep -f '^/usr/bin/lockstep'");
-    alpha.expect(
-        "logrotate --debug /etc/logrotate.conf",
+    alpha.says(
         0,
+        "logrotate --debug /etc/logrotate.conf",
         &["/var/log/lockstep/*.log", "/var/log/glusterfs/*.log"],
     );
     upgrade(&alpha);
 
-    alpha.expect("rpm --erase lockstep", 1, &["nothing was stopped", "/srv/mirror"]);
+    alpha.says(1, "rpm --erase lockstep", &["nothing was stopped", "/srv/mirror"]);
     alpha.writers_progress("mirror");
-    alpha.run("systemctl stop writer-mirror; lockstep stop mounts; rpm --erase lockstep; ! pgrep -f '^/usr/bin/lockstep'");
+    records(alpha, "mirror").stop(alpha);
+    alpha.run("lockstep stop mounts; rpm --erase lockstep; ! pgrep -f '^/usr/bin/lockstep'");
     alpha.run("mount -t ext4 -o ro /dev/xvdb /srv/mirror");
     alpha.nothing_is_lost("mirror");
     alpha.run(
@@ -68,16 +71,16 @@ fn upgrade(alpha: &Server<'_>) {
         systemctl enable --now lockstep-metrics lockstep-web"
     ));
     alpha.start_writers("mirror");
-    alpha.expect(
-        "rpm --upgrade 2.rpm",
+    alpha.says(
         0,
+        "rpm --upgrade 2.rpm",
         &["upgraded: DRBD", "\nupgraded: lockstep metrics", "\nupgraded: lockstep web"],
     );
     alpha.writers_progress("mirror");
     assert_eq!(alpha.outdated(), "");
-    alpha.expect(
-        "rpm --query lockstep; lockstep links; systemctl is-enabled lockstep-web",
+    alpha.says(
         0,
+        "rpm --query lockstep; lockstep links; systemctl is-enabled lockstep-web",
         &["-2.", "pcs      enabled"],
     );
 }

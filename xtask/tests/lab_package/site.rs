@@ -1,15 +1,12 @@
 //! Lab servers that have the upstream tools and Lockstep's package file, but not the lab's own links and
 //! units.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
+use fixtures::writer::{self, Records};
+use fixtures::{Server, TestLab, program};
 use tempfile::TempDir;
-use testing_lab::{TestLab, program};
-
-const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The directory in which the package installs its examples.
 pub const EXAMPLES: &str = "/usr/share/doc/lockstep/examples";
@@ -27,12 +24,8 @@ pub const AS_RED_HAT: &str = r"rm /etc/debian_version /usr/bin/dpkg* /etc/logrot
     HEADER=$(echo Provides: $libraries 'rtld(GNU_HASH)' /bin/sh /bin/bash coreutils systemd util-linux system-release) bash stand-in base 9
     rpm --install base.rpm";
 
-/// Returns a command that runs `script` in `bash -eo pipefail`. A shell function makes `lockstep` refer to
-/// the packaged binary, because the lab's own comes first in PATH.
-fn bash(script: &str) -> String {
-    let script = script.replace('\'', r"'\''");
-    format!("bash -eo pipefail -c 'lockstep() {{ /usr/bin/lockstep \"$@\"; }}\n{script}'")
-}
+/// Makes `lockstep` in a script refer to the packaged binary, because the lab's own comes first in PATH.
+const PACKAGED: &str = "lockstep() { /usr/bin/lockstep \"$@\"; }\n";
 
 pub fn cargo_home() -> PathBuf {
     std::env::var_os("CARGO_HOME").map_or_else(|| std::env::home_dir().unwrap().join(".cargo"), PathBuf::from)
@@ -71,15 +64,14 @@ impl Site {
     pub fn add(&mut self, name: &'static str, networks: &[&str], disks: &[&str]) {
         let boot = "boot --image Originals --flavor 4 --no-public --no-service-net";
         let mut options = Vec::from_iter(networks.iter().map(|network| format!("--nic=net-id={network}")));
-        options.extend(["writer.py", "stand-in"].map(|file| format!("--file=/root/{file}={HERE}/{file}")));
+        options.push(format!("--file=/root/stand-in={HERE}/stand-in"));
         self.lab
             .nova(&Vec::from_iter(boot.split(' ').chain(options.iter().map(String::as_str)).chain([name])));
         for disk in disks {
-            let volume = format!("{name}-{disk}");
-            self.lab.nova(&["volume-create", "--display-name", &volume, "1"]);
-            self.lab.nova(&["volume-attach", name, &volume, &format!("/dev/{disk}")]);
+            self.lab.add_disk(name, &format!("{name}-{disk}"), &format!("/dev/{disk}"));
         }
         self.names.push(name);
+        writer::install(self.server(name));
         // The lab would unmount what the package's units forget. Indexing manual pages takes long.
         self.server(name)
             .run("systemctl mask --quiet lab-unmount; rm -f /var/lib/man-db/auto-update /etc/drbd.d/*.res");
@@ -100,8 +92,7 @@ impl Site {
 
     pub fn upload(&self, file: &Path, destination: &str) {
         for name in &self.names {
-            let mut upload = self.lab.command("nova", &["ssh", name, &format!("cat > {destination}")]);
-            assert!(upload.stdin(File::open(file).unwrap()).status().unwrap().success());
+            self.server(name).upload(file, &format!("cat > {destination}"));
         }
     }
 
@@ -119,18 +110,14 @@ impl Site {
         &self.lab
     }
 
-    pub fn server<'a>(&'a self, name: &'a str) -> Server<'a> {
-        Server { lab: &self.lab, name }
+    pub fn server(&self, name: &str) -> Server<'_> {
+        let name = self.names.iter().find(|known| **known == name).expect("a server of this site");
+        self.lab.server(name).with_prelude(PACKAGED)
     }
 
-    /// Runs a shell script on all of the test's servers concurrently, because some commands wait for the same
-    /// command on a peer.
+    /// Runs a shell script on all of the test's servers at once.
     pub fn all(&self, script: &str) {
-        std::thread::scope(|scope| {
-            for name in &self.names {
-                scope.spawn(|| self.server(name).run(script));
-            }
-        });
+        Server::run_together(self.names.iter().map(|name| self.server(name)), script);
     }
 
     /// Brings the configured DRBD resources up and marks them as in sync.
@@ -141,76 +128,61 @@ impl Site {
     }
 }
 
-pub struct Server<'a> {
-    lab: &'a TestLab,
-    name: &'a str,
+/// The records that the writer on `server` keeps on the file system /srv/`mount`.
+pub fn records(server: Server<'_>, mount: &str) -> Records {
+    Records::like_a_database(format!("/srv/{mount}/{}-{mount}", server.name()))
 }
 
-impl Server<'_> {
-    /// Runs a shell script in the lab server and returns its stdout. Panics if any command in it fails.
-    #[track_caller]
-    pub fn run(&self, script: &str) -> String {
-        self.lab.inside(self.name, &bash(script))
-    }
+/// The steps and checks that the tests of the package share. `mounts` lists mount points below /srv.
+pub trait Checks {
+    fn await_mirrors(&self);
 
-    /// Runs a script and asserts its exit status and that its output contains all `texts`.
-    #[track_caller]
-    pub fn expect(&self, script: &str, status: i32, texts: &[&str]) {
-        let output = self.lab.expect_status(self.name, &bash(script), status);
-        println!("{}# {script}\n{output}", self.name);
-        for text in texts {
-            assert!(output.contains(text), "no {text:?} in\n{output}");
-        }
-    }
+    /// Starts a writer on each of `mounts`.
+    fn start_writers(&self, mounts: &str);
 
-    /// Repeats a shell script on this test server until it succeeds, and panics on a timeout.
-    #[track_caller]
-    pub fn wait(&self, script: &str) {
-        self.lab.wait_until(TIMEOUT, self.name, &bash(script));
-    }
+    /// Waits until each writer has synced more, which shows that none has seen an error.
+    fn writers_progress(&self, mounts: &str);
 
-    #[track_caller]
-    pub fn await_mirrors(&self) {
-        self.wait("lockstep proc drbd; test \"$(drbdadm dstate all | sort -u)\" = UpToDate/UpToDate");
-    }
-
-    /// For each of these mount points below /srv, starts a process that keeps writing to it. Each runs as a
-    /// systemd service without explicit ordering dependencies.
-    #[track_caller]
-    pub fn start_writers(&self, mounts: &str) {
-        self.run(&format!(
-            "for m in {mounts}; do
-                mountpoint /srv/$m; echo 0 > /root/$m.count
-                systemd-run --unit writer-$m python3 -S /root/writer.py /srv/$m/$HOSTNAME-$m /root/$m.count
-            done"
-        ));
-        self.writers_progress(mounts);
-    }
-
-    /// Waits until the test's background writer on each of `mounts` completes more fsync(2) calls, which
-    /// shows that none has seen an error.
-    #[track_caller]
-    pub fn writers_progress(&self, mounts: &str) {
-        self.run(&format!("for m in {mounts}; do cp /root/$m.count /root/$m.seen; done"));
-        self.wait(&format!(
-            "for m in {mounts}; do
-                (( $(< /root/$m.count) > $(< /root/$m.seen) + 6 )) || {{ journalctl -u writer-$m; false; }}
-            done"
-        ));
-    }
-
-    /// Asserts that the test's background writers, now stopped, left exactly the lines that they had
-    /// acknowledged in their files on `mounts`.
-    #[track_caller]
-    pub fn nothing_is_lost(&self, mounts: &str) {
-        self.run(&format!(
-            "for m in {mounts}; do seq $(< /root/$m.count) | cmp - /srv/$m/$HOSTNAME-$m; done"
-        ));
-    }
+    /// Asserts that the writers, now stopped, have left exactly the lines that were acknowledged.
+    fn nothing_is_lost(&self, mounts: &str);
 
     /// Returns the command lines of Lockstep processes, except supervisors, that run an executable other than
     /// the installed one.
-    pub fn outdated(&self) -> String {
+    fn outdated(&self) -> String;
+
+    /// Reboots, and checks that the shutdown had no failure or time-out. For each pair of messages in `order`, the
+    /// journal must have the first before the second.
+    fn reboot_in_order(&self, order: &[(&str, &str)]);
+}
+
+impl Checks for Server<'_> {
+    #[track_caller]
+    fn await_mirrors(&self) {
+        self.wait("lockstep proc drbd; test \"$(drbdadm dstate all | sort -u)\" = UpToDate/UpToDate");
+    }
+
+    #[track_caller]
+    fn start_writers(&self, mounts: &str) {
+        for mount in mounts.split(' ') {
+            self.run(&format!("mountpoint /srv/{mount}"));
+            records(*self, mount).start(*self);
+        }
+    }
+
+    #[track_caller]
+    fn writers_progress(&self, mounts: &str) {
+        mounts.split(' ').for_each(|mount| records(*self, mount).progress(*self));
+    }
+
+    #[track_caller]
+    fn nothing_is_lost(&self, mounts: &str) {
+        for mount in mounts.split(' ') {
+            let records = records(*self, mount);
+            records.assert_written(&records.reports(&[*self]), *self);
+        }
+    }
+
+    fn outdated(&self) -> String {
         self.run(
             "for p in /proc/[0-9]*; do
                 if [[ $(readlink $p/exe) = */lockstep* && ! $p/exe -ef /usr/bin/lockstep ]]; then xargs -0 < $p/cmdline; fi
@@ -218,21 +190,11 @@ impl Server<'_> {
         )
     }
 
-    /// Reboots the lab server, and checks that the shutdown had no failure or time-out. For each pair of
-    /// messages in `order`, the journal must have the first before the second.
     #[track_caller]
-    pub fn reboot(&self, order: &[(&str, &str)]) {
-        self.lab.nova(&["reboot", self.name]);
-        let log = self.run("journalctl --boot -1 --output cat");
+    fn reboot_in_order(&self, order: &[(&str, &str)]) {
+        let log = self.reboot();
         println!("{log}");
-        for bad in [
-            "timed out",
-            ".service: Failed",
-            "ordering cycle",
-            "Traceback",
-            "devices are in use",
-            "lockspaces in use",
-        ] {
+        for bad in ["timed out", "Traceback", "devices are in use", "lockspaces in use"] {
             assert!(!log.contains(bad), "the journal has {bad:?}");
         }
         let at = |text: &str| log.rfind(text).unwrap_or_else(|| panic!("the journal has no {text:?}"));

@@ -1,6 +1,8 @@
 //! Without a cluster manager: ext4 and GFS2 on mirrors, and a GlusterFS volume that its own server mounts.
 
-use crate::site::{EXAMPLES, INSTALL, Server, Site};
+use fixtures::Server;
+
+use crate::site::{Checks, EXAMPLES, INSTALL, Site};
 
 /// The mount points below /srv. `mirror` and `gluster` are in fstab, and [`BY_HAND`] mounts the others.
 const MOUNTS: &str = "mirror gluster gfs2 single";
@@ -11,7 +13,7 @@ const BY_HAND: &str = "mount -t gfs2 /dev/drbd1 /srv/gfs2; mount -t glusterfs al
 
 #[test]
 fn mounts_survive_upgrade_and_reboot_and_block_removal() {
-    if !testing_lab::can_run("mounts_survive_upgrade_and_reboot_and_block_removal") {
+    if !fixtures::can_run("mounts_survive_upgrade_and_reboot_and_block_removal") {
         return;
     }
     let site = Site::boot("deb-standalone", &["alpha", "bravo"], &["xvdb", "xvdc", "xvdd"]);
@@ -20,9 +22,9 @@ fn mounts_survive_upgrade_and_reboot_and_block_removal() {
     alpha.start_writers(MOUNTS);
     upgrade(&alpha);
 
-    alpha.expect(
-        "dpkg --remove lockstep",
+    alpha.says(
         1,
+        "dpkg --remove lockstep",
         &["nothing was stopped", "/srv/mirror", "/srv/gfs2", "/srv/gluster"],
     );
     alpha.writers_progress(MOUNTS);
@@ -30,7 +32,7 @@ fn mounts_survive_upgrade_and_reboot_and_block_removal() {
     alpha.run("cd /srv; mkdir loop bind; mkfs.ext4 -q gfs2/image 4M; mount gfs2/image loop; mount --bind single bind");
     // A lab server has no network manager to start this target.
     alpha.run("systemd-run --remain-after-exit --property Wants=network.target true");
-    alpha.reboot(&[
+    alpha.reboot_in_order(&[
         ("unmounted /srv/loop", "unmounted /srv/gfs2"),
         ("unmounted /srv/gfs2", "Stopping drbd.service"),
         ("Stopped lockstep-mounts.service", "Stopping glusterd.service"),
@@ -62,17 +64,17 @@ fn set_up(site: &Site) {
     ));
     // Lab servers have no udev, so the rule that fstab needs elsewhere is run by hand.
     let rule = "udevadm test /sys/dev/block/$(mountpoint --devno /dev/drbd1)";
-    site.server("alpha").expect(
-        &format!("{rule} 2>&1 | grep ^SYSTEMD"),
+    site.server("alpha").says(
         0,
+        &format!("{rule} 2>&1 | grep ^SYSTEMD"),
         &["SYSTEMD_ALIAS=/dev/drbd1 /dev/drbd/by-res/"],
     );
 }
 
 fn upgrade(alpha: &Server<'_>) {
-    alpha.expect(
-        INSTALL,
+    alpha.says(
         0,
+        INSTALL,
         &[
             "\nupgraded: DRBD daemon",
             "\nupgraded: lockstep hooks",
@@ -81,20 +83,20 @@ fn upgrade(alpha: &Server<'_>) {
         ],
     );
     alpha.writers_progress(MOUNTS);
-    alpha.expect("lockstep upgrade --bricks", 3, &["clients cannot write without alpha:/bricks/single"]);
+    alpha.says(3, "lockstep upgrade --bricks", &["clients cannot write without alpha:/bricks/single"]);
     alpha.writers_progress(MOUNTS);
     let outdated = alpha.outdated();
     assert!(outdated.lines().count() == 1 && outdated.contains("single.alpha"), "{outdated}");
-    alpha.expect("lockstep upgrade --check --json", 3, &["\"name\":\"brick single.alpha"]);
+    alpha.says(3, "lockstep upgrade --check --json", &["\"name\":\"brick single.alpha"]);
     alpha.await_mirrors();
 }
 
 fn remove(alpha: &Server<'_>) {
     let data = "md5sum /etc/{fstab,drbd.conf,drbd.d/*,lockstep/hooks.d/mine} /var/lib/glusterd/vols/*/info /bricks/single/alpha-single";
     let before = alpha.run(data);
-    alpha.expect(
-        "lockstep stop mounts; exec 9< /dev/drbd0; lockstep stop daemons",
+    alpha.says(
         1,
+        "lockstep stop mounts; exec 9< /dev/drbd0; lockstep stop daemons",
         &["has /dev/drbd0 open"],
     );
     alpha.run("dpkg --remove lockstep");

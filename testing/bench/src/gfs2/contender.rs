@@ -71,7 +71,7 @@ impl Contender {
         if let Some(disk) = &disk {
             let is_ours = kind == Kind::Ours;
             let mut make =
-                if is_ours { Command::new(interop::program_under_test()) } else { Command::new("mkfs.ext4") };
+                if is_ours { Command::new(fixtures::program()) } else { Command::new("mkfs.ext4") };
             if is_ours {
                 make.args(["mkfs.gfs2", "-O", "-p", "lock_nolock"]);
             } else {
@@ -99,7 +99,7 @@ impl Contender {
         };
         match self.kind {
             Kind::Ours => {
-                let mut ours = Command::new(interop::program_under_test());
+                let mut ours = Command::new(fixtures::program());
                 output(ours.args(["mount.gfs2", disk]).arg(&self.directory)).map(drop)?;
             }
             Kind::Ext4 => output(Command::new("mount").arg(disk).arg(&self.directory)).map(drop)?,

@@ -4,7 +4,7 @@ use ::lab::link_emulation::LinkConfig;
 use ::lab::link_emulation::quality::LinkQuality;
 use ::lab::link_emulation::relay::RelayThread;
 use anyhow::Context;
-use interop::suites::gluster_servers::Pool;
+use fixtures::container_pool::Pool;
 
 pub struct Delay {
     relay: RelayThread,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use interop::suites::gluster_servers::{Implementation, Pool};
+use fixtures::container_pool::{Implementation, Pool};
 use tempfile::TempDir;
 
 use super::layout::Layout;
@@ -141,8 +141,7 @@ impl Deployment {
                 .iops)
             }
             Measure::Siege => {
-                let siege =
-                    format!("{} bench siege -t{}S", interop::program_under_test().display(), effort.seconds);
+                let siege = format!("{} bench siege -t{}S", fixtures::program().display(), effort.seconds);
                 let report = self.pool.run_at_client(&format!("{siege} {}", step.script))?;
                 let report: serde_json::Value = serde_json::from_str(&report)?;
                 ensure!(
@@ -224,7 +223,7 @@ impl Deployment {
 
     /// Replaces the mount by one of Lockstep's with these options.
     pub fn remount_ours(&self, options: &str) -> anyhow::Result<()> {
-        let program = interop::program_under_test();
+        let program = fixtures::program();
         let mount = format!("{} mount.glusterfs gluster-00-servers:/webData", program.display());
         self.pool
             .run_at_client(&format!("umount /mnt/webData && {mount} /mnt/webData -o {options}"))

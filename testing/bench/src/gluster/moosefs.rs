@@ -1,6 +1,6 @@
 //! MooseFS from Debian's packages, with two copies of each chunk and otherwise default settings.
 
-use interop::suites::gluster_servers::{Implementation, Pool};
+use fixtures::container_pool::{Implementation, Pool};
 
 const MASTER: &str = "mkdir /srv/master; printf 'MFSM NEW' > /srv/master/metadata.mfs
 echo '* / rw,alldirs,admin,maproot=0:0' > /run/exports

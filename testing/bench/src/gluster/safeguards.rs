@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use interop::suites::gluster_servers::{Implementation, Pool};
+use fixtures::container_pool::{Implementation, Pool};
 
 use super::OURS;
 use super::deployment::Deployment;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use interop::suites::gluster_servers::Implementation;
+use fixtures::container_pool::Implementation;
 
 use super::deployment::Deployment;
 use super::layout::Layout;

@@ -3,7 +3,7 @@
 //! Each workload starts as soon as the previous one has ended, so it meets that one's caches and leases.
 
 use anyhow::{Context, bail};
-use interop::suites::gluster_servers::Pool;
+use fixtures::container_pool::Pool;
 
 use super::delay::Delay;
 use super::deployment::{Contender, Deployment, seconds};

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
+use fixtures::subprocess::output;
 use tempfile::TempDir;
 
 use crate::lockstep;
 use crate::loop_device::LoopDevice;
 use crate::scenario::{self, Need, Scenario, Selection};
-use crate::subprocess::output;
 
 /// The disk sizes to test: small ones, whole MiB and GiB, one that does not fill a bitmap word, and some just
 /// off a 4 KiB boundary.

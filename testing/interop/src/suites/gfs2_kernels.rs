@@ -8,12 +8,13 @@ use std::fs::{self, File};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use fixtures::cluster::corosync_conf;
+use fixtures::subprocess::output;
 use history::{Event, Kind, check, counter};
 use tempfile::TempDir;
 
 use crate::drbd_node::DrbdNode;
 use crate::scenario::{self, Need, Scenario, Selection};
-use crate::subprocess::output;
 use crate::tutorial::Host;
 use crate::uml::{KERNEL, MAILBOX, Node, Segment};
 
@@ -77,21 +78,10 @@ struct KernelCluster {
 
 /// Generates corosync.conf for the two servers of the Pacemaker tutorial.
 fn configuration() -> String {
-    let nodes: String = (1..)
-        .zip(Host::ALL)
-        .map(|(id, seat)| {
-            format!(
-                "  node {{\n    name: {}\n    nodeid: {id}\n    ring0_addr: {}\n  }}\n",
-                seat.name(),
-                seat.address()
-            )
-        })
-        .collect();
-    format!(
-        "totem {{\n  version: 2\n  cluster_name: pacemaker\n  transport: udpu\n  crypto_cipher: none\n  crypto_hash: none\n  token: 10000\n}}\n\
-         nodelist {{\n{nodes}}}\nquorum {{\n  provider: corosync_votequorum\n  two_node: 1\n  wait_for_all: 0\n}}\n\
-         logging {{\n  to_syslog: no\n  to_logfile: yes\n  logfile: /run/corosync.log\n}}\n"
-    )
+    let totem = "  transport: udpu\n  crypto_cipher: none\n  crypto_hash: none\n  token: 10000\n";
+    let nodes = Host::ALL.map(|seat| (seat.name(), seat.address()));
+    corosync_conf("pacemaker", totem, &nodes, "  two_node: 1\n  wait_for_all: 0\n")
+        + "logging {\n  to_syslog: no\n  to_logfile: yes\n  logfile: /run/corosync.log\n}\n"
 }
 
 impl KernelCluster {

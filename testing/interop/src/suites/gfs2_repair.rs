@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use block::Device;
+use fixtures::subprocess::{self, Finished};
 use gfs2_images::{Disk, Recipe};
 
 use crate::scenario::{self, Listed, Need, Selection};
-use crate::subprocess::{self, Finished};
 use crate::uml::{KERNEL, Segment};
 use comparison::Source;
 

@@ -141,8 +141,7 @@ fn formatted_pair(left: &mut Reusable) -> anyhow::Result<Stage> {
 
 fn copy_beside_its_original(left: &mut Reusable) -> anyhow::Result<()> {
     let stage = formatted_pair(left)?;
-    stage.lab.nova(&["volume-create", "--display-name", "copy", "1"]);
-    stage.lab.nova(&["volume-attach", "a", "copy", "/dev/xvdz"]);
+    stage.lab.add_disk("a", "copy", "/dev/xvdz");
     stage.mount(0);
     let copy = "cat $(findmnt -no SOURCE /clustered) > /dev/xvdz && mkdir /copy && timeout 20 mount -t gfs2 /dev/xvdz /copy";
     let refusal = stage.lab.expect_status("a", copy, 32);

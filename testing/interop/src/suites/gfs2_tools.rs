@@ -10,12 +10,12 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use fixtures::subprocess::{finish, output};
 use tempfile::TempDir;
 
 use crate::lockstep;
 use crate::loop_device::LoopDevice;
 use crate::scenario::{self, Need, Scenario, Selection};
-use crate::subprocess::{finish, output};
 use crate::uml::Segment;
 
 const MKFS: &str = "mkfs.gfs2";
@@ -379,7 +379,7 @@ fn script(scratch: &mut TempDir, script: &str) -> anyhow::Result<()> {
     std::fs::create_dir_all(&directory)?;
     let device = LoopDevice::bind(&image)?;
     let mut bash = Command::new("bash");
-    bash.args(["-euc", script, "script"]).arg(lockstep::path()).arg(device.path()).arg(directory);
+    bash.args(["-euc", script, "script"]).arg(fixtures::program()).arg(device.path()).arg(directory);
     let finished = finish(bash.env("LOCKSTEP_RUN", scratch.path().join("run")), TIMEOUT)?;
     ensure!(finished.status == Some(0), "{}{}", finished.stdout, finished.stderr);
     fsck(&image, "unmounted")

@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use fixtures::container_pool::{Implementation, Pool};
+use fixtures::subprocess::Finished;
 
 use super::gluster_servers::cases::Volumes;
-use super::gluster_servers::{GlusterContext, Implementation, Pool, run_all, scenario};
-use crate::lockstep;
+use super::gluster_servers::{GlusterContext, run_all, scenario};
 use crate::scenario::{Scenario, Selection};
-use crate::subprocess::Finished;
 
 /// The time limit for one script, generous enough for a busy machine.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -46,7 +46,7 @@ fn play(script: &str) -> anyhow::Result<()> {
         [include_str!("gluster_bricks/stage.sh"), script].concat(),
     )?;
     std::fs::write(directory.path().join("launch.py"), include_str!("gluster_bricks/launch.py"))?;
-    let line = format!("bash {}/story.sh {}", directory.path().display(), lockstep::path().display());
+    let line = format!("bash {}/story.sh {}", directory.path().display(), fixtures::program().display());
     let Finished { status, stdout, stderr } =
         Pool::start(&[Implementation::GlusterFs])?.finish_within(0, &line, SCRIPT_TIMEOUT)?;
     ensure!(status == Some(0), "status {status:?}\n{stdout}{stderr}");

@@ -18,12 +18,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation;
+use fixtures::container_pool::Pool;
+use fixtures::subprocess::output;
 
 use super::gluster_servers::cases::{CASES, Volumes};
-use super::gluster_servers::volume::{Implementation, Setup, Volume};
-use super::gluster_servers::{self as servers, GlusterContext, Pool, posix, scenario};
+use super::gluster_servers::volume::{Setup, Volume};
+use super::gluster_servers::{self as servers, GlusterContext, posix, scenario};
 use crate::scenario::{Scenario, Selection};
-use crate::subprocess::output;
 
 const CLIENTS: &[Scenario<GlusterContext>] = &[
     scenario("one-real-brick", false, |_| {

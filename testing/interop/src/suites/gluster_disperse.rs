@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use fixtures::container_pool::{Implementation, Pool};
+use fixtures::subprocess::Finished;
 
 use super::gluster_servers::cases::Volumes;
-use super::gluster_servers::{GlusterContext, Implementation, Pool, run_all, scenario};
-use crate::lockstep;
+use super::gluster_servers::{GlusterContext, run_all, scenario};
 use crate::scenario::{Scenario, Selection};
-use crate::subprocess::Finished;
 use Implementation::{GlusterFs, Lockstep};
 
 /// The time limit for one script, generous enough for a busy machine.
@@ -94,7 +94,7 @@ fn play(script: &str, servers: Implementation, (data, redundancy): (u32, u32)) -
         "PATH=\"$PATH:{}\" bash {}/story.sh {} {servers_word} {data} {redundancy}",
         std::env::var("PATH")?,
         directory.path().display(),
-        lockstep::path().display()
+        fixtures::program().display()
     );
     let Finished { status, stdout, stderr } =
         Pool::start(&[servers])?.finish_within(0, &line, SCRIPT_TIMEOUT)?;

@@ -1,8 +1,10 @@
 //! Runs programs that use GlusterFS's client library, libgfapi, on Lockstep's servers. Each script also runs on
 //! GlusterFS's servers, which shows that its expectations are right.
 
+use fixtures::container_pool::Implementation;
+
 use super::gluster_servers::cases::Volumes;
-use super::gluster_servers::{GlusterContext, Implementation, run_all};
+use super::gluster_servers::{GlusterContext, run_all};
 use super::gluster_tls::NEEDS;
 use super::gluster_tls::site::{Host, Site, Trust};
 use crate::scenario::{Need, Scenario, Selection};

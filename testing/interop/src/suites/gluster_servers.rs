@@ -9,12 +9,10 @@ mod load;
 mod logical_volumes;
 mod management;
 mod options;
-mod pool;
 pub(super) mod posix;
 mod processes;
 mod quota;
 mod snapshots;
-mod ssh;
 mod takeover;
 mod thin_arbiter;
 mod trash;
@@ -29,20 +27,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use fixtures::container_pool::{Implementation, Pool};
+use fixtures::subprocess::{finish, output};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::scenario::{self, Need, Scenario, Selection};
-use crate::subprocess::{finish, output};
 use crate::uml::{KERNEL, Segment};
 
 use cases::{CASES, Volumes};
 use commands::{COMMANDS, OF_SERVERS, Pools};
 use options::TRIALS;
 use volume::{Disk, Setup, Volume};
-
-pub use pool::Pool;
-pub use volume::Implementation;
 
 pub(super) const NEEDS: &[Need] = &[
     Need::Root,

@@ -6,9 +6,10 @@ pub(super) mod site;
 
 use anyhow::{Context, ensure};
 use certificates::Identity;
+use fixtures::container_pool::Implementation;
 
 use super::gluster_servers::cases::Volumes;
-use super::gluster_servers::{GlusterContext, Implementation, run_all};
+use super::gluster_servers::{GlusterContext, run_all};
 use crate::scenario::{Need, Scenario, Selection};
 use Implementation::{GlusterFs, Lockstep};
 use site::{BRICKS, Host, Site, Trust};

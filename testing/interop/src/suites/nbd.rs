@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use fixtures::subprocess::output;
 use tempfile::TempDir;
 
 use crate::drbd_node::DrbdNode;
 use crate::lockstep_node::LockstepNode;
 use crate::scenario::{self, Need, Scenario, Selection};
-use crate::subprocess::output;
 use crate::tutorial::{DISK_BYTES, Host, ResourceConfig, USABLE_BYTES};
 use crate::uml::Segment;
 

@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 
-use crate::lockstep;
 use crate::scenario::{self, Need, Scenario, Selection};
 
 use version::Version;
@@ -48,7 +47,7 @@ impl Release {
             .old
             .clone()
             .context("no old release: run `cargo xtask interop release`, or give `--old PROGRAM`")?;
-        let current = lockstep::path();
+        let current = fixtures::program();
         let read = |path: &Path| std::fs::read(path).with_context(|| path.display().to_string());
         ensure!(
             read(&old)? != read(&current)?,

@@ -10,12 +10,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use fixtures::subprocess::{self, output};
 use tempfile::TempDir;
 
 use crate::loop_device::LoopDevice;
 use crate::qemu;
 use crate::scenario::{self, Need, Scenario, Selection};
-use crate::subprocess::{self, output};
 use crate::uml::{Emulator, Machine, Segment};
 
 const UNPACK: &str = "apt-get -q -o APT::Sandbox::User=root download sbd && dpkg-deb --extract sbd_*.deb .";
@@ -131,7 +131,7 @@ fn unpack(programs: &Path) -> anyhow::Result<()> {
     }
     for name in ["sbd", "lockstep"] {
         let _ = fs::remove_file(programs.join(name));
-        symlink(crate::program_under_test(), programs.join(name))?;
+        symlink(fixtures::program(), programs.join(name))?;
     }
     Ok(())
 }

@@ -10,10 +10,9 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use anyhow::Context;
+use fixtures::subprocess::{output, words};
 use parking_lot::Mutex;
 use rustix::process::WaitOptions;
-
-use crate::subprocess::{output, words};
 
 /// The variable that holds the node's name. The kernel passes unknown parameters to init in its environment.
 pub const GUEST_VARIABLE: &str = "lockstep_guest";

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use fixtures::subprocess::{self, Finished};
 use parking_lot::{Condvar, Mutex};
 
 use super::{GUEST_VARIABLE, Segment};
 use crate::qemu;
-use crate::subprocess::{self, Finished};
 
 /// The directory of the kernel's modules, with one subdirectory per release.
 const MODULES: &str = "/usr/lib/uml/modules";

@@ -4,9 +4,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use fixtures::subprocess::{Finished, output};
+
 use super::{Emulator, MAILBOX, Machine, Segment};
 use crate::drbd_node::DrbdNode;
-use crate::subprocess::{Finished, output};
 use crate::tutorial::Host;
 
 /// A running node. Dropping it cuts its power.
@@ -43,7 +44,7 @@ impl Node {
 
     /// Makes the program under test available in /run/ours, as `lockstep`, `drbdadm` and `drbdsetup`.
     pub fn install_lockstep(&mut self) -> anyhow::Result<()> {
-        self.install(&crate::program_under_test(), "lockstep")?;
+        self.install(&fixtures::program(), "lockstep")?;
         self.run("modprobe fuse && cd /run/ours && ln -s lockstep drbdadm && ln -s lockstep drbdsetup")
             .map(drop)
     }

@@ -5,8 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use anyhow::Context;
-
-use crate::subprocess::{output, words};
+use fixtures::subprocess::{output, words};
 
 /// The environment variable that tells this test program that it has already re-executed itself inside the
 /// private namespaces.

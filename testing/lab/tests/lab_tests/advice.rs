@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testing_lab::TestLab;
+use fixtures::TestLab;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::{TestLab, can_run, cluster};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -35,7 +35,7 @@ fn a_stored_unsupported_setting_holds_its_resource_until_it_is_deleted() {
         return;
     }
     let lab = TestLab::pair("cib");
-    cluster::configure_with_witness(&lab, &NODES, None);
+    cluster::configure(&lab, &NODES, None, cluster::TOKEN_MS);
     for (server, _) in NODES {
         lab.inside(
             server,

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use testing_lab::cluster::{self, TOKEN_MS, Witness};
-use testing_lab::{SharedDisk, TestLab, can_run};
+use fixtures::cluster::{self, TOKEN_MS, Witness};
+use fixtures::{SharedDisk, TestLab, can_run};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -20,8 +20,7 @@ fn a_witness_decides_between_two() {
     if !can_run("a_witness_decides_between_two") {
         return;
     }
-    let lab = TestLab::pair("cluster");
-    lab.boot("w", &["net"]);
+    let lab = TestLab::with_servers("cluster", &["a", "b", "w"]);
     cluster::start(&lab, &NODES, Some(&Witness { server: "w", address: "10.1.0.4" }));
     for server in ["a", "b"] {
         lab.wait_until(TIMEOUT, server, &format!("{QUORATE} && corosync-quorumtool -l | grep -q ' b'"));
@@ -165,13 +164,7 @@ fn a_shared_disk_decides_between_two() {
     }
     let lab = TestLab::pair("cluster-disk");
     let _disk = SharedDisk::attach(&lab, &["a", "b"], "/dev/witness");
-    cluster::configure_with_disk(&lab, &NODES, "/dev/witness");
-    for (server, _) in NODES {
-        lab.inside(
-            server,
-            &format!("sed -i 's/token: .*/token: {DISK_TOKEN_MS}/' /etc/corosync/corosync.conf"),
-        );
-    }
+    cluster::configure_with_disk(&lab, &NODES, "/dev/witness", DISK_TOKEN_MS);
     let output = lab.expect_status("a", "lockstep cluster daemon", 1);
     assert!(output.contains("format it with `lockstep cluster make-witness /dev/witness`"), "{output}");
     lab.inside("a", "lockstep cluster make-witness /dev/witness");
@@ -212,8 +205,7 @@ fn a_failed_stop_lets_the_watchdog_expire() {
     if !can_run("a_failed_stop_lets_the_watchdog_expire") {
         return;
     }
-    let lab = TestLab::pair("cluster-watchdog");
-    lab.boot("w", &["net"]);
+    let lab = TestLab::with_servers("cluster-watchdog", &["a", "b", "w"]);
     cluster::start(&lab, &NODES, Some(&Witness { server: "w", address: "10.1.0.4" }));
     for (server, _) in NODES {
         lab.wait_until(TIMEOUT, server, QUORATE);
@@ -231,13 +223,7 @@ fn a_failed_stop_lets_the_watchdog_expire() {
     // This resource starts, but fails to stop.
     let agent = "#!/bin/sh\ncase $1 in start) touch /run/up;; stop) exit 1;; monitor) test -e /run/up || exit 7;; esac\n";
     for (server, _) in NODES {
-        let directory = "/usr/lib/ocf/resource.d/test";
-        lab.inside(
-            server,
-            &format!(
-                "mkdir -p {directory}; printf '{agent}' > {directory}/stays; chmod +x {directory}/stays"
-            ),
-        );
+        cluster::install_agent(&lab, server, "stays", agent);
     }
     lab.wait_until(
         TIMEOUT,

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::{TestLab, can_run, cluster};
 
 use crate::advice::await_condition;
 
@@ -21,13 +21,10 @@ const RUNS: &str = "test -e /run/db";
 /// The resource `db` runs on `a`.
 fn start(name: &str, configuration: &str) -> TestLab {
     let lab = TestLab::pair(name);
-    cluster::configure_with_witness(&lab, &NODES, None);
+    cluster::configure(&lab, &NODES, None, 2000);
     for (server, _) in NODES {
-        let prepare = format!(
-            "set -e; mount -t tmpfs var /var/lib; sed -i 's/token: .*/token: 2000/' /etc/corosync/corosync.conf
-             mkdir -p /usr/lib/ocf/resource.d/test; cd /usr/lib/ocf/resource.d/test; echo '{AGENT}' > db; chmod +x db"
-        );
-        lab.inside(server, &prepare);
+        lab.inside(server, "mount -t tmpfs var /var/lib");
+        cluster::install_agent(&lab, server, "db", AGENT);
         cluster::daemon(&lab, server, "cluster daemon");
     }
     let configure = format!(

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::{TestLab, can_run, cluster};
 
 use crate::advice::{advised_command, await_condition};
 use crate::cluster_waits::{

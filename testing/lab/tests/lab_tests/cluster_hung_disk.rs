@@ -1,12 +1,10 @@
 //! A node whose /var hangs holds up neither the other nodes nor its own mirror.
 
-use testing_lab::{SharedDisk, can_run, cluster};
+use fixtures::mirror::{self, A_AND_B};
+use fixtures::{SharedDisk, can_run, cluster};
 
 use crate::advice::await_condition;
 use crate::cluster_waits::{DEVICE, NODES, RUNS, TIMEOUT, await_members, boot, configure, kill, recovers};
-
-const MIRROR: &str = "resource r0 { device /dev/drbd0; disk /dev/xvdb; meta-disk internal;
-    on a { address 10.1.0.2:7788; } on b { address 10.1.0.3:7788; } }";
 
 const RESOURCES: &str = "primitive disk ocf:lockstep:drbd params drbd_resource=r0 op monitor interval=1s
     ms disks disk meta notify=true
@@ -24,14 +22,7 @@ fn recovery_and_the_mirror_go_on_while_the_coordinators_var_hangs() {
     let lab = boot("hung-var", 3, "tiny");
     let disk = SharedDisk::attach(&lab, &["a"], "/dev/var");
     lab.inside("a", "mkfs.ext4 -q -O ^has_journal /dev/var && mount /dev/var /var && cd /var && mkdir lib log && ln -s /run /run/lock .");
-    for server in ["a", "b"] {
-        lab.nova(&["volume-create", "--display-name", server, "1"]);
-        lab.nova(&["volume-attach", server, server, "/dev/xvdb"]);
-        lab.inside(
-            server,
-            &format!("echo '{MIRROR}' > /etc/drbd.d/r0.res && drbdadm create-md r0 && drbdadm up r0"),
-        );
-    }
+    mirror::up(&lab, A_AND_B, "");
     lab.wait_until(TIMEOUT, "a", "drbdadm cstate r0 | grep -x Connected");
     lab.inside("a", "drbdadm -- --clear-bitmap new-current-uuid r0/0");
     NODES.iter().for_each(|(server, _)| cluster::daemon(&lab, server, "cluster daemon"));

@@ -1,7 +1,7 @@
 //! A cluster command that is refused has no effect, one whose outcome is unknown says so, and the manual's commands are
 //! safe one by one.
 
-use testing_lab::can_run;
+use fixtures::can_run;
 
 use crate::cluster_waits::{RUNS, TIMEOUT, await_members, start, stop};
 
@@ -17,7 +17,7 @@ fn a_service_that_is_added_by_the_manual_starts_only_beside_its_group() {
     }
     let lab = start("adding", 2, "a", "group site db");
     for server in ["a", "b"] {
-        lab.inside(server, &format!("cd /usr/lib/ocf/resource.d/test; echo '{SERVICE}' > web; chmod +x web"));
+        fixtures::cluster::install_agent(&lab, server, "web", SERVICE);
     }
     let (_, section) = MANUAL.split_once("## Adding a service").unwrap();
     let commands = section.split("```").nth(1).unwrap().strip_prefix("sh").unwrap();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testing_lab::{can_run, cluster};
+use fixtures::{can_run, cluster};
 
 use crate::advice::await_condition;
 use crate::cluster_waits::{DEVICE, TIMEOUT, await_members, kill, restart, start};

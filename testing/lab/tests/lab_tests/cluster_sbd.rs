@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use testing_lab::{SharedDisk, TestLab, can_run, cluster};
+use fixtures::{SharedDisk, TestLab, can_run, cluster};
 
 use crate::advice::{advised_command, await_condition};
 
@@ -30,14 +30,13 @@ fn prepare(name: &str, size: usize, settings: &str) -> TestLab {
     let lab = TestLab::pair(name);
     let nodes = &NODES[..size];
     nodes[2..].iter().for_each(|(server, _)| lab.boot(server, &["net"]));
-    cluster::configure_with_witness(&lab, nodes, None);
+    cluster::configure(&lab, nodes, None, 1500);
     for (server, _) in nodes {
-        let prepare = format!(
-            "set -e; sed -i 's/token: .*/token: 1500/' /etc/corosync/corosync.conf
-             printf 'SBD_WATCHDOG_DEV=/run/watchdog\\n{settings}\\n' > /etc/default/sbd
-             mkdir -p /usr/lib/ocf/resource.d/test; cd /usr/lib/ocf/resource.d/test; echo '{AGENT}' > db; chmod +x db"
+        lab.inside(
+            server,
+            &format!("printf 'SBD_WATCHDOG_DEV=/run/watchdog\\n{settings}\\n' > /etc/default/sbd"),
         );
-        lab.inside(server, &prepare);
+        cluster::install_agent(&lab, server, "db", AGENT);
     }
     lab
 }
@@ -458,11 +457,8 @@ fn create_overwrites_no_file_system() {
     if !can_run("create_overwrites_no_file_system") {
         return;
     }
-    let lab = TestLab::new("sbd-create");
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
-    lab.boot("a", &["net"]);
-    lab.nova(&["volume-create", "--display-name", "disk", "1"]);
-    lab.nova(&["volume-attach", "a", "disk", "/dev/xvdb"]);
+    let lab = TestLab::with_servers("sbd-create", &["a"]);
+    lab.add_disk("a", "disk", "/dev/xvdb");
     let create = "sbd -d /dev/xvdb create";
     lab.inside("a", "mkfs.ext4 -q /dev/xvdb && mount /dev/xvdb /mnt && echo kept > /mnt/file");
     assert!(lab.expect_status("a", create, 1).contains("it is mounted"));
@@ -529,13 +525,11 @@ fn disk_one_of_three_may_hang_and_the_unit_follows_corosync() {
     if !can_run("disk_one_of_three_may_hang_and_the_unit_follows_corosync") {
         return;
     }
-    let lab = TestLab::new("sbd-hang");
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    let lab = TestLab::with_network("sbd-hang");
     lab.boot_with("This system", "systemd", "a", &["net"]);
-    cluster::configure_with_witness(&lab, &NODES[..1], None);
+    cluster::configure(&lab, &NODES[..1], None, cluster::TOKEN_MS);
     for name in ["xvdb", "xvdc", "xvdd"] {
-        lab.nova(&["volume-create", "--display-name", name, "1"]);
-        lab.nova(&["volume-attach", "a", name, &format!("/dev/{name}")]);
+        lab.add_disk("a", name, &format!("/dev/{name}"));
     }
     let sbd = "sbd -d /dev/xvdb -d /dev/xvdc -d /dev/xvdd";
     lab.inside(

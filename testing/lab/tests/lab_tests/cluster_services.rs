@@ -1,6 +1,6 @@
 //! The waits whose way out is a command of systemd.
 
-use testing_lab::{SharedDisk, TestLab};
+use fixtures::{SharedDisk, TestLab};
 
 use crate::advice::{advised_command, await_condition};
 use crate::cluster_stop::can_run_systemd;

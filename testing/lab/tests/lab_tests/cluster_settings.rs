@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use cluster_conf::COROSYNC_KEYS;
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::{TestLab, can_run, cluster};
 
 use crate::advice::await_condition;
 use crate::cluster_waits::{DEVICE, RUNS, TIMEOUT, await_members, kill, restart, start};
@@ -175,7 +175,7 @@ fn the_value_of_sched_rr_decides_which_threads_run_in_real_time() {
                 "--kill-child",
             ])
             .args(["sh", "-c", REAL_TIME_NODE, "sh"])
-            .arg(testing_lab::program())
+            .arg(fixtures::program())
             .arg(value)
             .output()
             .unwrap();

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::{TestLab, can_run, cluster};
 
 use crate::advice::advised_command;
 
@@ -26,16 +26,11 @@ pub fn can_run_systemd(test: &str) -> bool {
 }
 
 fn start(name: &str, nodes: &[(&str, &str)]) -> TestLab {
-    let lab = TestLab::new(name);
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    let lab = TestLab::with_network(name);
     nodes.iter().for_each(|(server, _)| lab.boot_with("This system", "systemd", server, &["net"]));
-    cluster::configure_with_witness(&lab, nodes, None);
+    cluster::configure(&lab, nodes, None, 1500);
     for (server, _) in nodes {
-        lab.inside(
-            server,
-            "rm -rf /var/lib/pacemaker; sed -i 's/token: .*/token: 1500/' /etc/corosync/corosync.conf",
-        );
-        lab.inside(server, "systemctl start corosync");
+        lab.inside(server, "rm -rf /var/lib/pacemaker; systemctl start corosync");
     }
     lab
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::{TestLab, can_run, cluster};
 
 use crate::advice::{advised_command, await_condition};
 
@@ -35,18 +35,14 @@ pub fn start(name: &str, size: usize, home: &str, configuration: &str) -> TestLa
 
 /// Boots `size` servers, each with a small /var/lib of its own, the cluster's files and the agents.
 pub fn boot(name: &str, size: usize, init: &str) -> TestLab {
-    let lab = TestLab::new(name);
+    let lab = TestLab::with_network(name);
     let nodes = &NODES[..size];
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
     nodes.iter().for_each(|(server, _)| lab.boot_with("This system", init, server, &["net"]));
-    cluster::configure_with_witness(&lab, nodes, None);
+    cluster::configure(&lab, nodes, None, 1000);
     for (server, _) in nodes {
-        let prepare = format!(
-            "set -e; mount -t tmpfs -o size=1m var /var/lib; sed -i 's/token: .*/token: 1000/' /etc/corosync/corosync.conf
-             mkdir -p /usr/lib/ocf/resource.d/test; cd /usr/lib/ocf/resource.d/test
-             echo '{AGENT}' > db; echo '{FENCE_AGENT}' > /usr/sbin/fence_test; chmod +x db /usr/sbin/fence_test"
-        );
-        lab.inside(server, &prepare);
+        lab.inside(server, "mount -t tmpfs -o size=1m var /var/lib");
+        cluster::install_agent(&lab, server, "db", AGENT);
+        cluster::install_fence_agent(&lab, server, "fence_test", FENCE_AGENT);
     }
     lab
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -112,8 +112,7 @@ fn a_killed_server_loses_nothing_that_it_wrote() {
     }
     let lab = TestLab::new("kill");
     lab.boot("a", &[]);
-    lab.nova(&["volume-create", "--display-name", "v", "1"]);
-    lab.nova(&["volume-attach", "a", "v", "/dev/xvdb"]);
+    lab.add_disk("a", "v", "/dev/xvdb");
     lab.inside("a", "mkfs.ext4 -q /dev/xvdb && mount /dev/xvdb /mnt");
     for (fault, expected) in [("kill", "x\n"), ("power-cut", "")] {
         lab.inside("a", "rm -f /mnt/x && sync && echo x > /mnt/x");

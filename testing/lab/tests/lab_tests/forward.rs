@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, TcpListener, TcpStream};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 /// The timeout of these tests' waits. Generous, for loaded machines.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,6 +1,6 @@
 //! Upper bounds on the FUSE requests of GFS2's operations (docs/dev/costs.md).
 
-use testing_lab::{TestLab, can_run, has_parent_getattr};
+use fixtures::{TestLab, can_run, has_parent_getattr};
 
 const FILES: u32 = 500;
 
@@ -10,8 +10,7 @@ const BOUNDS: [(&str, f64); 2] = [("printf %4000s x > $f", 4.1), ("unlink $f", 2
 fn mounted(test: &str) -> TestLab {
     let lab = TestLab::new(test);
     lab.boot("a", &[]);
-    lab.nova(&["volume-create", "--display-name", "disk", "1"]);
-    lab.nova(&["volume-attach", "a", "disk", "/dev/xvdb"]);
+    lab.add_disk("a", "disk", "/dev/xvdb");
     lab.inside("a", "mkfs.gfs2 -O -q -p lock_nolock -J 16 /dev/xvdb && mount -t gfs2 /dev/xvdb /srv");
     lab
 }

@@ -1,6 +1,6 @@
 //! `fsck.gfs2` and `mount.gfs2` on a device that another node or process may still be using.
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 use crate::cluster_waits::{LOCK_MANAGER, TIMEOUT, await_members, start};
 use crate::shared_gfs2::Disk;
@@ -57,8 +57,7 @@ fn without_a_cluster_a_dead_mount_is_named_and_its_journal_needs_a_confirmation(
         return;
     }
     let file = image();
-    let lab = TestLab::pair("fsck-alone");
-    lab.boot("c", &["net"]);
+    let lab = TestLab::with_servers("fsck-alone", &["a", "b", "c"]);
     let _disk = Disk::new(&lab, file.path());
     let alone = format!("{MOUNT} -o lockproto=lock_nolock");
     lab.inside("a", "mkfs.gfs2 -O -J 8 -j 2 -p lock_dlm -t lab:g /dev/shared");

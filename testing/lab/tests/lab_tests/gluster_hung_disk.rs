@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testing_lab::{SharedDisk, TestLab, can_run};
+use fixtures::{SharedDisk, TestLab, can_run};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -9,8 +9,8 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::Duration;
 
+use fixtures::TestLab;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use testing_lab::TestLab;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -29,15 +29,10 @@ const STARTTLS: (u32, u32, u32) = peer_call(6);
 
 /// The servers `a`, `b` and `c`, which know each other's names.
 fn servers(test: &str) -> TestLab {
-    let lab = TestLab::pair(test);
-    lab.boot("c", &["net"]);
-    for server in ["a", "b", "c"] {
-        lab.inside(
-            server,
-            r"printf '127.0.0.1 localhost\n10.1.0.2 a\n10.1.0.3 b\n10.1.0.4 c\n' > /etc/hosts",
-        );
-        lab.inside(server, "mkdir -p /bricks /v");
-    }
+    let names = ["a", "b", "c"];
+    let lab = TestLab::with_servers(test, &names);
+    lab.publish_names(&names);
+    names.iter().for_each(|server| drop(lab.inside(server, "mkdir -p /bricks /v")));
     lab
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run, pool};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -10,16 +10,8 @@ const GLUSTER: &str = "gluster --mode=script";
 
 /// Boots a server with the running volume `v`, whose bricks are in /bricks.
 fn serve(test: &str, layout: &str, settings: &[&str]) -> TestLab {
-    let lab = TestLab::new(test);
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
-    lab.boot("a", &["net"]);
-    lab.nova(&["volume-create", "--display-name", "a", "1"]);
-    lab.nova(&["volume-attach", "a", "a", "/dev/xvdb"]);
-    lab.inside("a", "printf '127.0.0.1 localhost\\n10.1.0.2 a\\n' > /etc/hosts");
-    lab.inside(
-        "a",
-        "mkfs.xfs -q /dev/xvdb && mkdir /bricks /one /two && mount /dev/xvdb /bricks && glusterd",
-    );
+    let lab = pool::servers(test, &["a"], "xfs");
+    lab.inside("a", "mkdir /one /two; glusterd");
     lab.inside("a", &format!("{GLUSTER} volume create v {layout} force"));
     for setting in settings {
         lab.inside("a", &format!("{GLUSTER} volume set v {setting}"));

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run, pool};
 
 /// How long the GlusterFS pool tests wait for an expected state before they fail. It is generous, to allow
 /// for loaded machines.
@@ -20,12 +20,10 @@ fn a_pool_of_two() {
             return;
         }
     }
-    let lab = TestLab::pair("pool");
-    lab.boot("client", &["net"]);
+    let lab = TestLab::with_servers("pool", &["a", "b", "client"]);
     for server in ["a", "b"] {
-        lab.nova(&["volume-create", "--display-name", server, "1"]);
-        lab.nova(&["volume-attach", server, server, "/dev/xvdb"]);
-        lab.inside(server, "mkfs.xfs -q /dev/xvdb && mkdir /bricks && mount /dev/xvdb /bricks && glusterd");
+        pool::add_bricks_disk(&lab, server, "xfs");
+        lab.inside(server, "glusterd");
     }
     let create = "gluster peer probe 10.1.0.3 && \
                   gluster --mode=script volume create v replica 2 10.1.0.2:/bricks/v 10.1.0.3:/bricks/v && \

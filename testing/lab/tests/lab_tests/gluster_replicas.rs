@@ -9,7 +9,7 @@ mod split_brain;
 
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run, pool};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -20,21 +20,8 @@ const START_GLUSTERD: &str = "glusterd -p /run/glusterd.pid";
 
 /// Boots servers that resolve each other's names, each with a disk on /bricks and a running `glusterd`.
 fn servers(test: &str, names: &[&str]) -> TestLab {
-    let lab = TestLab::new(test);
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
-    let hosts: String = (2..).zip(names).map(|(number, name)| format!("10.1.0.{number} {name}\\n")).collect();
-    for name in names {
-        lab.boot(name, &["net"]);
-        lab.nova(&["volume-create", "--display-name", name, "1"]);
-        lab.nova(&["volume-attach", name, name, "/dev/xvdb"]);
-        lab.inside(name, &format!("printf '127.0.0.1 localhost\\n{hosts}' > /etc/hosts"));
-        lab.inside(
-            name,
-            &format!(
-                "mkfs.ext4 -q /dev/xvdb && mkdir /bricks /v && mount /dev/xvdb /bricks && {START_GLUSTERD}"
-            ),
-        );
-    }
+    let lab = pool::servers(test, names, "ext4");
+    names.iter().for_each(|name| drop(lab.inside(name, START_GLUSTERD)));
     lab
 }
 
@@ -241,8 +228,7 @@ fn an_empty_brick_waits_while_no_other_server_answers() {
         return;
     }
     let lab = servers("unanswered", &["a", "b", "c"]);
-    gluster(&lab, "a", "peer probe b");
-    gluster(&lab, "a", "peer probe c");
+    pool::join(&lab, &["a", "b", "c"]);
     gluster(&lab, "a", "volume create v replica 3 a:/bricks/0 b:/bricks/0 c:/bricks/0");
     gluster(&lab, "a", "volume start v");
     write_files(&lab, "old");

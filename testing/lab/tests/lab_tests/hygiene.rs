@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use testing_lab::{TestLab, can_run, program};
+use fixtures::{TestLab, can_run, program};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use cluster_engine::dlm::{ClientEvent, ClientRequest, Flags, LVB_BYTES, Lksb, LockResult, Mode};
 use control::{Client, frame};
-use testing_lab::cluster;
-use testing_lab::{TestLab, can_run};
+use fixtures::cluster;
+use fixtures::{TestLab, can_run};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -77,8 +77,7 @@ impl DlmClient {
 
 /// Starts a cluster of three servers and waits for quorum.
 fn three_node_cluster(name: &str) -> TestLab {
-    let lab = TestLab::pair(name);
-    lab.boot("c", &["net"]);
+    let lab = TestLab::with_servers(name, &["a", "b", "c"]);
     cluster::start(&lab, &NODES, None);
     lab.wait_until(TIMEOUT, "a", "test $(corosync-quorumtool -l | grep -c '1 [abc]') = 3");
     lab.wait_until(TIMEOUT, "a", "corosync-quorumtool -s | grep -q '^Quorate: *Yes'");

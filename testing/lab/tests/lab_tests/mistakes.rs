@@ -1,6 +1,6 @@
 //! Every invalid `nova` command exits with status 1, names the mistake, and changes nothing.
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 /// Extracts the id from a `Property | Value` table.
 fn id(table: &str) -> String {

@@ -7,19 +7,15 @@ mod watch;
 
 use std::time::Duration;
 
-use testing_lab::cluster::{self, Witness};
-use testing_lab::{TestLab, can_run};
+use fixtures::cluster::{self, Witness};
+use fixtures::mirror::{self, A_AND_B};
+use fixtures::{TestLab, can_run};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A DRBD resource whose initial sync is slow enough to outlast the test.
-const RESOURCE: &str = r#"resource r0 {
-    device /dev/drbd0; disk /dev/xvdb; meta-disk internal;
-    net { cram-hmac-alg sha1; shared-secret "planted-in-drbd"; }
-    disk { c-plan-ahead 0; resync-rate 1M; }
-    on a { address 10.1.0.2:7788; }
-    on b { address 10.1.0.3:7788; }
-}"#;
+/// The mirror's options. With them, its first sync outlasts the test.
+const MIRROR: &str = r#"net { cram-hmac-alg sha1; shared-secret "planted-in-drbd"; }
+    disk { c-plan-ahead 0; resync-rate 1M; }"#;
 
 /// Stands in for `ssh -M -L SOCKET:RELAY`, which goes into the background once it listens.
 const SSH: &str = r#"#!/bin/bash
@@ -32,8 +28,7 @@ fn a_server_with_every_daemon_can_be_monitored() {
     if !can_run("a_server_with_every_daemon_can_be_monitored") {
         return;
     }
-    let lab = TestLab::new("monitoring");
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    let lab = TestLab::with_network("monitoring");
     lab.boot_with("This system", "systemd", "a", &["net"]);
     lab.boot("b", &["net"]);
     lab.boot("w", &["net"]);
@@ -51,20 +46,12 @@ fn a_server_with_every_daemon_can_be_monitored() {
 
 fn start_gfs2_on_a_mirror(lab: &TestLab) {
     let witness = Witness { server: "w", address: "10.1.0.4" };
-    cluster::configure_with_witness(lab, &[("a", "10.1.0.2"), ("b", "10.1.0.3")], Some(&witness));
-    for server in ["a", "b", "w"] {
-        // Use a long token timeout, so that load cannot evict a node.
-        lab.inside(server, "sed -i 's/token: .*/token: 3000/' /etc/corosync/corosync.conf");
-    }
+    // The token is long, so that load cannot evict a node.
+    cluster::configure(lab, &A_AND_B, Some(&witness), 3000);
     cluster::daemon(lab, "w", "witness");
     cluster::daemon(lab, "b", "cluster daemon");
     lab.inside("a", "systemctl start corosync lockstep-drbd");
-    for server in ["a", "b"] {
-        lab.nova(&["volume-create", "--display-name", server, "1"]);
-        lab.nova(&["volume-attach", server, server, "/dev/xvdb"]);
-        lab.inside(server, &format!("rm -f /etc/drbd.d/*.res; echo '{RESOURCE}' > /etc/drbd.d/r0.res"));
-        lab.inside(server, "drbdadm create-md r0 && drbdadm up r0");
-    }
+    mirror::up(lab, A_AND_B, MIRROR);
     lab.wait_until(TIMEOUT, "a", "corosync-quorumtool | grep 'Quorate: *Yes'");
     lab.wait_until(TIMEOUT, "a", "crm configure property stonith-enabled=false");
     lab.inside("a", "crm configure primitive dlm ocf:pacemaker:controld && crm configure clone dlms dlm");

@@ -5,8 +5,8 @@ use std::net::{IpAddr, TcpListener};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use fixtures::{TestLab, can_run};
 use serde_json::Value;
-use testing_lab::{TestLab, can_run};
 
 /// The amount of data that the bandwidth test sends.
 const SENT_BYTES: u64 = 2 << 20;

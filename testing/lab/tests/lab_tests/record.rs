@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use fixtures::{TestLab, can_run, program};
 use serde_json::Value;
-use testing_lab::{TestLab, can_run, program};
 
 const STATISTICS: u32 = 5;
 const ENHANCED_PACKET: u32 = 6;

@@ -4,8 +4,8 @@
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
+use fixtures::{TestLab, can_run};
 use serde_json::Value;
-use testing_lab::{TestLab, can_run};
 
 const SCENARIO: &str = "\
 # Every kind of line.

@@ -1,6 +1,6 @@
 //! The life cycle of servers and networks, on the host's kernel.
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 #[test]
 fn servers_reach_only_their_own_networks() {

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use testing_lab::cluster;
-use testing_lab::{TestLab, can_run};
+use fixtures::cluster;
+use fixtures::{TestLab, can_run};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -49,8 +49,7 @@ fn three_servers_share_a_file_system_and_survive_one() {
     }
     let file = tempfile::NamedTempFile::new().expect("there is room for a disk");
     file.as_file().set_len(300 << 20).expect("there is room for a disk");
-    let lab = TestLab::pair("shared-gfs2");
-    lab.boot("c", &["net"]);
+    let lab = TestLab::with_servers("shared-gfs2", &["a", "b", "c"]);
     let _disk = Disk::new(&lab, file.path());
     let mount = "mount -t gfs2 -o noatime /dev/shared /clustered";
     lab.inside("a", "mkfs.gfs2 -O -J 8 -p lock_nolock /dev/shared");
@@ -143,8 +142,7 @@ fn small_blocks_are_shared_unless_a_sector_holds_several() {
     }
     let file = tempfile::NamedTempFile::new().expect("there is room for a disk");
     file.as_file().set_len(150 << 20).expect("there is room for a disk");
-    let lab = TestLab::pair("small-blocks");
-    lab.boot("c", &["net"]);
+    let lab = TestLab::with_servers("small-blocks", &["a", "b", "c"]);
     let disk = Disk::new(&lab, file.path());
     let mount = "mount -t gfs2 -o noatime /dev/shared /clustered";
     lab.inside("a", "mkfs.gfs2 -O -b 512 -J 8 -j 2 -p lock_dlm -t lab:g /dev/shared");

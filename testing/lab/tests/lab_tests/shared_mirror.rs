@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use testing_lab::tutorial::block;
-use testing_lab::{CloudApi, TestLab, can_run};
+use fixtures::tutorial::block;
+use fixtures::{CloudApi, TestLab, can_run};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 

@@ -1,7 +1,7 @@
 //! The output of `lockstep lab show` matches the lab's state.
 
+use fixtures::{TestLab, can_run};
 use serde_json::Value;
-use testing_lab::{TestLab, can_run};
 
 /// Returns the line of `lockstep lab show` output that starts with `begins`, ignoring the ASCII drawing of
 /// networks at its left.

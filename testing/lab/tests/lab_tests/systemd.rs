@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::{TestLab, can_run, cluster};
 
 /// The timeout of these tests' waits, long enough for a lab server to reboot on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -242,8 +242,7 @@ fn services_are_resources_of_the_cluster() {
     if !can_run_systemd("services_are_resources_of_the_cluster") {
         return;
     }
-    let lab = TestLab::new("systemd-service");
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    let lab = TestLab::with_network("systemd-service");
     lab.nova(&[
         "boot",
         "--image",
@@ -280,8 +279,7 @@ fn a_reboot_stops_units_in_the_clusters_order() {
     if !can_run_systemd("a_reboot_stops_units_in_the_clusters_order") {
         return;
     }
-    let lab = TestLab::new("systemd-order");
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    let lab = TestLab::with_network("systemd-order");
     lab.boot_with("This system", "systemd", "a", &["net"]);
     lab.inside(
         "a",
@@ -293,7 +291,7 @@ fn a_reboot_stops_units_in_the_clusters_order() {
         printf '[Unit]\nRequires=needed.service\nAfter=needed.service\n' > resource-agents-deps.target
         systemctl daemon-reload; systemctl start found outside"#,
     );
-    cluster::configure_with_witness(&lab, &[("a", "10.1.0.2")], None);
+    cluster::configure(&lab, &[("a", "10.1.0.2")], None, cluster::TOKEN_MS);
     lab.inside("a", "systemctl start corosync");
     lab.wait_until(
         TIMEOUT,

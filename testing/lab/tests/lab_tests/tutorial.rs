@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use testing_lab::tutorial::{GROUPS, Row, RowStatus, Step, parts, steps};
-use testing_lab::{TestLab, can_run, program};
+use fixtures::tutorial::{GROUPS, Row, RowStatus, Step, parts, steps};
+use fixtures::{TestLab, can_run, program};
 
 /// The timeout for anything that docs/dev/tutorial.md tells the reader to wait for, such as a full sync of 1 GB.
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::{TestLab, can_run, cluster};
 
 use crate::advice::advised_command;
 
@@ -32,18 +32,12 @@ const DAEMON: &str = "-f '[c]luster daemon'";
 /// Boots the lab servers `a`, `b` and `c`, and starts the cluster daemon on the first `running` of them. The
 /// cluster resource `db` prefers `a`, then `b`.
 fn cluster(name: &str, running: usize) -> TestLab {
-    let lab = TestLab::pair(name);
-    lab.boot("c", &["net"]);
-    cluster::configure_with_witness(&lab, &NODES, None);
+    let lab = TestLab::with_servers(name, &["a", "b", "c"]);
+    cluster::configure(&lab, &NODES, None, 1000);
     for (server, _) in NODES {
-        lab.inside(
-            server,
-            &format!(
-                "rm -rf /var/lib/pacemaker; sed -i 's/token: .*/token: 1000/' /etc/corosync/corosync.conf
-                 mkdir -p /usr/lib/ocf/resource.d/test; cd /usr/lib/ocf/resource.d/test
-                 echo '{AGENT}' > db; echo '{FENCE_AGENT}' > /usr/sbin/fence_test; chmod +x db /usr/sbin/fence_test"
-            ),
-        );
+        lab.inside(server, "rm -rf /var/lib/pacemaker");
+        cluster::install_agent(&lab, server, "db", AGENT);
+        cluster::install_fence_agent(&lab, server, "fence_test", FENCE_AGENT);
     }
     NODES[..running].iter().for_each(|(server, _)| cluster::daemon(&lab, server, "cluster daemon"));
     lab.wait_until(TIMEOUT, "a", &format!("test $(corosync-quorumtool -l | grep -c '1 [abc]') = {running}"));
@@ -413,7 +407,7 @@ fn the_filesystem_agent_tells_its_own_mount_from_others() {
         return;
     }
     let lab = cluster("own-mount", 3);
-    let _disk = testing_lab::SharedDisk::attach(&lab, &["a"], "/dev/disk0");
+    let _disk = fixtures::SharedDisk::attach(&lab, &["a"], "/dev/disk0");
     lab.inside("a", "mkfs.ext2 -q /dev/disk0 && mount -t tmpfs leftover /srv");
     let mount = "ocf:lockstep:Filesystem params device=/dev/disk0 directory=/srv fstype=ext4";
     let script =
@@ -551,8 +545,7 @@ fn changes_that_one_node_has_accepted_alone_are_kept_when_the_others_prevail() {
     if !can_run("changes_that_one_node_has_accepted_alone_are_kept_when_the_others_prevail") {
         return;
     }
-    let lab = TestLab::pair("diverged");
-    lab.boot("w", &["net"]);
+    let lab = TestLab::with_servers("diverged", &["a", "b", "w"]);
     cluster::start(&lab, &NODES[..2], Some(&cluster::Witness { server: "w", address: NODES[2].1 }));
     let meet = |returning: &str| {
         cluster::daemon(&lab, returning, "cluster daemon");
@@ -597,8 +590,7 @@ fn a_node_with_the_witness_fences_the_other() {
     if !can_run("a_node_with_the_witness_fences_the_other") {
         return;
     }
-    let lab = TestLab::pair("unclean-witness");
-    lab.boot("w", &["net"]);
+    let lab = TestLab::with_servers("unclean-witness", &["a", "b", "w"]);
     cluster::start(&lab, &NODES[..2], Some(&cluster::Witness { server: "w", address: NODES[2].1 }));
     for server in ["a", "b"] {
         lab.inside(
@@ -637,7 +629,7 @@ fn a_stored_configuration_is_reported_or_refused_but_never_replaced() {
         return;
     }
     let lab = TestLab::pair("stored-cib");
-    cluster::configure_with_witness(&lab, &NODES[..1], None);
+    cluster::configure(&lab, &NODES[..1], None, cluster::TOKEN_MS);
     let file = "/var/lib/pacemaker/cib/cib.xml";
     let start =
         r#"<cib epoch="1" admin_epoch="0" num_updates="0" validate-with="pacemaker-3.0"><configuration>"#;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use testing_lab::{can_run, program};
+use fixtures::{can_run, program};
 use uml_kernel::KERNEL;
 
 /// The time to boot the guest kernel and a server inside it.

@@ -3,15 +3,14 @@
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn with_volume(test: &str, kind: &str) -> TestLab {
     let lab = TestLab::new(test);
     lab.boot("server", &[]);
-    lab.nova(&["volume-create", "--display-name", "v", "--volume-type", kind, "1"]);
-    lab.nova(&["volume-attach", "server", "v", "/dev/xvdb"]);
+    lab.add_disk_of_type(kind, "server", "v", "/dev/xvdb");
     lab
 }
 
@@ -84,8 +83,7 @@ fn a_volume_pulled_out_under_power_goes_elsewhere_at_once() {
         "new\n"
     );
     // The first server can get another disk under the same name, and reboot.
-    lab.nova(&["volume-create", "--display-name", "w", "1"]);
-    lab.nova(&["volume-attach", "server", "w", "/dev/xvdb"]);
+    lab.add_disk("server", "w", "/dev/xvdb");
     lab.inside("server", "mkfs.ext4 -q /dev/xvdb");
     lab.nova(&["reboot", "--hard", "server"]);
     lab.inside("other", "umount /mnt");

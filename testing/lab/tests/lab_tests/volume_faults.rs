@@ -4,7 +4,7 @@ use std::io::Read;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -13,8 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 fn with_volume(test: &str, kind: &str) -> TestLab {
     let lab = TestLab::new(test);
     lab.boot("server", &[]);
-    lab.nova(&["volume-create", "--display-name", "v", "--volume-type", kind, "1"]);
-    lab.nova(&["volume-attach", "server", "v", "/dev/xvdb"]);
+    lab.add_disk_of_type(kind, "server", "v", "/dev/xvdb");
     lab
 }
 
@@ -85,8 +84,7 @@ fn a_disk_that_hangs_stops_nothing_but_what_uses_it() {
         return;
     }
     let lab = with_volume("hangs", "volatile");
-    lab.nova(&["volume-create", "--display-name", "sound", "1"]);
-    lab.nova(&["volume-attach", "server", "sound", "/dev/xvdc"]);
+    lab.add_disk("server", "sound", "/dev/xvdc");
     lab.inside(
         "server",
         "mkfs.ext4 -q /dev/xvdb && mount /dev/xvdb /mnt && echo before > /mnt/file && sync -f /mnt",
@@ -234,7 +232,9 @@ fn a_killed_store_is_taken_over() {
         let before = store(&lab).expect("the store runs");
         kill(before.worker);
         let end = Instant::now() + TIMEOUT;
-        while !store(&lab).is_some_and(|now| now.supervisor == before.supervisor && now.worker != before.worker) {
+        while !store(&lab)
+            .is_some_and(|now| now.supervisor == before.supervisor && now.worker != before.worker)
+        {
             assert!(Instant::now() < end, "no new worker started: {:?}", store(&lab));
             std::thread::sleep(Duration::from_millis(20));
         }

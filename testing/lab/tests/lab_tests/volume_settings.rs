@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 /// The timeout of these tests' waits. Generous, for loaded machines.
 const TIMEOUT: Duration = Duration::from_secs(60);

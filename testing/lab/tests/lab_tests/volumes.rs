@@ -4,7 +4,7 @@ use std::io::{BufRead, Write};
 use std::process::Stdio;
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 #[test]
 fn a_volume_moves_between_running_servers() {

@@ -41,7 +41,7 @@ enum What {
 
 fn main() -> ExitCode {
     let Arguments { what, count, seed: given, originals } = Arguments::parse();
-    if !testing_lab::can_run("mirror-campaign") {
+    if !fixtures::can_run("mirror-campaign") {
         return ExitCode::FAILURE;
     }
     // The signal kills the commands running in the servers. The current step then fails, and the lab is torn
@@ -53,26 +53,21 @@ fn main() -> ExitCode {
         }
     }
     let seed = given.unwrap_or_else(|| seed("mirror-campaign"));
-    let Some(mirror_load) = std::env::current_exe().ok().map(|own| own.with_file_name("mirror-load")) else {
-        eprintln!("mirror-campaign: cannot determine the path of mirror-load");
-        return ExitCode::FAILURE;
-    };
-    let mirror_load = mirror_load.display().to_string();
     let begun = Instant::now();
     match what {
         What::PowerCuts => {
             let options = PowerCuts { name: "campaign", volume_type: "volatile", rounds: count, seed };
-            power_cuts::run(options, &mirror_load);
+            power_cuts::run(options);
         }
         What::Kills => {
             let mut random = Rng::with_seed(seed);
             let deaths = kills::kills(count, &mut random);
-            kills::run("campaign", &deaths, &mut random, &mirror_load);
+            kills::run("campaign", &deaths, &mut random);
         }
         What::VolumeFaults => {
             let faults: Vec<_> = FAULTS.into_iter().cycle().take(count).collect();
             let image = if originals { "Originals" } else { "This system" };
-            volume_faults::run("campaign", image, &faults, &mut Rng::with_seed(seed), &mirror_load);
+            volume_faults::run("campaign", image, &faults, &mut Rng::with_seed(seed));
         }
     }
     println!("{count} rounds with seed {seed} in {:.0} s: nothing was lost", begun.elapsed().as_secs_f64());

@@ -1,6 +1,6 @@
 //! The faults that a [`Site`] must survive, each with its repair.
 
-use testing_lab::cluster;
+use fixtures::cluster;
 
 use super::Site;
 

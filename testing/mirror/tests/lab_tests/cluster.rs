@@ -2,13 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
-use testing_lab::can_run;
-use testing_lab::cluster::{self, TOKEN_MS, Witness};
-
-const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
-
-const NODES: [(&str, &str); 2] = [("drbd0", "172.16.16.4"), ("drbd1", "172.16.16.3")];
+use fixtures::can_run;
+use fixtures::cluster::{self, TOKEN_MS, Witness};
+use fixtures::pair::{NODES, Pair, PairOptions, SERVERS, quick_resource};
 
 /// The drbd.conf text that enables fencing through the cluster. It follows drbd.conf(5), and is the same for
 /// the kernel's DRBD.
@@ -25,7 +21,7 @@ fn of_two_that_lose_each_other_one_writes() {
     if !can_run("of_two_that_lose_each_other_one_writes") {
         return;
     }
-    let pair = Pair::booted(PairOptions::small("cluster"), MIRROR_LOAD);
+    let pair = Pair::bare(PairOptions::small("cluster"));
     let lab = &pair.lab;
     lab.boot("w", &["drbd0"]);
     cluster::start(lab, &NODES, Some(&Witness { server: "w", address: "172.16.16.2" }));

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::pair::{Pair, PairOptions, SERVERS, quick_resource};
+use fixtures::{TestLab, can_run, cluster};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -18,12 +18,9 @@ fn can_run_with(test: &str, files: &[&str]) -> bool {
 }
 
 fn start(lab: &TestLab, nodes: &[(&str, &str)]) {
-    cluster::configure_with_witness(lab, nodes, None);
+    cluster::configure(lab, nodes, None, 2000);
     for (server, _) in nodes {
-        lab.inside(
-            server,
-            "rm -rf /var/lib/pacemaker; sed -i 's/token: .*/token: 2000/' /etc/corosync/corosync.conf",
-        );
+        lab.inside(server, "rm -rf /var/lib/pacemaker");
         cluster::daemon(lab, server, "cluster daemon");
     }
     let names: Vec<&str> = nodes.iter().map(|(name, _)| *name).collect();
@@ -74,8 +71,7 @@ fn a_resource_follows_the_ping_attribute() {
     if !can_run_with("a_resource_follows_the_ping_attribute", &["pacemaker/ping", "pacemaker/Dummy"]) {
         return;
     }
-    let lab = TestLab::pair("ping");
-    lab.boot("router", &["net"]);
+    let lab = TestLab::with_servers("ping", &["a", "b", "router"]);
     start(&lab, &NODES);
     configure(
         &lab,
@@ -98,8 +94,7 @@ fn init_scripts_and_units_are_managed() {
     if !can_run_with("init_scripts_and_units_are_managed", &["/lib/systemd/systemd"]) {
         return;
     }
-    let lab = TestLab::new("units");
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    let lab = TestLab::with_network("units");
     lab.boot_with("This system", "systemd", "a", &["net"]);
     lab.inside(
         "a",

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::{TestLab, can_run, cluster};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -34,13 +34,13 @@ impl Cluster {
         let lab = TestLab::pair(test);
         let nodes = &NODES[..count];
         nodes[2..].iter().for_each(|(server, _)| lab.boot(server, &["net"]));
-        cluster::configure_with_witness(&lab, nodes, None);
+        cluster::configure(&lab, nodes, None, 1500);
         for (server, _) in nodes {
             lab.inside(
                 server,
                 &format!(
                     "rm -rf /var/lib/pacemaker; touch /run/fenced
-                     sed -i 's/token: .*/token: 1500\\n  token_coefficient: 0/' /etc/corosync/corosync.conf
+                     sed -i 's/token: .*/&\\n  token_coefficient: 0/' /etc/corosync/corosync.conf
                      echo '{FENCE_AGENT}' > /usr/sbin/fence_log; chmod +x /usr/sbin/fence_log"
                 ),
             );

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::pair::{Pair, PairOptions, SERVERS, quick_resource};
+use fixtures::{TestLab, can_run, cluster};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -23,7 +23,7 @@ fn start(test: &'static str, names: &[&str], fencing: &str) -> Pair {
     let servers = [("drbd0", "10.7.0.1"), ("drbd1", "10.7.0.2"), ("voter", "10.7.0.3")];
     let servers = &servers[..names.len()];
     servers[2..].iter().for_each(|(server, _)| lab.boot(server, &["drbd0"]));
-    cluster::configure_with_witness(lab, servers, None);
+    cluster::configure(lab, servers, None, 3000);
     let renames: String = servers
         .iter()
         .zip(names)
@@ -34,7 +34,7 @@ fn start(test: &'static str, names: &[&str], fencing: &str) -> Pair {
             server,
             &format!(
                 "rm -rf /var/lib/pacemaker; ip address add {address}/24 dev eth0
-                 sed -i 's/token: .*/token: 3000/;{renames}' /etc/corosync/corosync.conf"
+                 sed -i '{renames}' /etc/corosync/corosync.conf"
             ),
         );
         cluster::daemon(lab, server, "cluster daemon");

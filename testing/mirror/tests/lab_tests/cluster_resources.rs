@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::{TestLab, can_run, cluster};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -11,14 +11,12 @@ const NODES: [(&str, &str); 3] = [("a", "10.1.0.2"), ("b", "10.1.0.3"), ("c", "1
 const TOKEN: Duration = Duration::from_millis(1500);
 
 fn start(test: &str) -> TestLab {
-    let lab = TestLab::pair(test);
-    lab.boot("c", &["net"]);
-    cluster::configure_with_witness(&lab, &NODES, None);
+    let lab = TestLab::with_servers(test, &["a", "b", "c"]);
+    cluster::configure(&lab, &NODES, None, TOKEN.as_millis() as u64);
     for (server, _) in NODES {
-        let token = format!("token: {}\\n  token_coefficient: 0", TOKEN.as_millis());
         lab.inside(
             server,
-            &format!("rm -rf /var/lib/pacemaker; sed -i 's/token: .*/{token}/' /etc/corosync/corosync.conf"),
+            r"rm -rf /var/lib/pacemaker; sed -i 's/token: .*/&\n  token_coefficient: 0/' /etc/corosync/corosync.conf",
         );
         cluster::daemon(&lab, server, "cluster daemon");
     }

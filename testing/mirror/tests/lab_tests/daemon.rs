@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use fastrand::Rng;
+use fixtures::can_run;
+use fixtures::pair::{Pair, PairOptions, SERVERS};
 use mirror::kills::{self, Death};
-use mirror::pair::{Pair, PairOptions, SERVERS};
 use mirror::random::seed;
-use testing_lab::can_run;
-
-const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
 
 #[test]
 fn the_daemon_dies_under_a_mounted_ext4() {
@@ -24,7 +22,7 @@ fn the_daemon_dies_under_a_mounted_ext4() {
         ("drbd1", Death::Upgrade),
     ];
     let mut random = Rng::with_seed(seed("the_daemon_dies_under_a_mounted_ext4"));
-    kills::run("dies", &deaths, &mut random, MIRROR_LOAD);
+    kills::run("dies", &deaths, &mut random);
 }
 
 /// The lab servers' memory limit. It is small, so that the test can quickly dirty twice as much page cache.
@@ -40,7 +38,7 @@ fn twice_the_memory_dirty() {
         return;
     }
     let options = PairOptions { partition_mib: 384, ..PairOptions::small("dirty") };
-    let pair = Pair::mirrored(options, MIRROR_LOAD);
+    let pair = Pair::mirrored(options);
     let lab = &pair.lab;
     lab.inside("drbd0", "mkfs.ext4 -q /dev/drbd0 && mkdir -p /drbd && mount /dev/drbd0 /drbd");
     if let Err(why) = lab.limit_memory(MEMORY_MIB) {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use fixtures::can_run;
+use fixtures::pair::{Pair, PairOptions, SERVERS, quick_resource};
 use mirror::kills::WORKER;
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
-use testing_lab::can_run;
 
 const DISKS: [(&str, &str); 2] = [("drbd0", "/dev/xvdb1"), ("drbd1", "/dev/xvdf1")];
 

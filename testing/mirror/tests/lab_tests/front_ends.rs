@@ -3,10 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
-use testing_lab::{can_run, cluster};
-
-const NODES: [(&str, &str); 2] = [("drbd0", "172.16.16.4"), ("drbd1", "172.16.16.3")];
+use fixtures::pair::{NODES, Pair, PairOptions, SERVERS, quick_resource};
+use fixtures::{can_run, cluster};
 
 const AGENTS: &str = "/usr/lib/ocf/resource.d/pacemaker/Dummy";
 const WEB_SITE: [&str; 2] = ["/usr/sbin/apache2", "/usr/lib/ocf/resource.d/linbit/drbd"];
@@ -18,11 +16,10 @@ fn start(test: &'static str, needs: &[&str]) -> Option<Pair> {
         return None;
     }
     let pair = can_run(test).then(|| Pair::bare(PairOptions::small(test)))?;
-    cluster::configure_with_witness(&pair.lab, &NODES, None);
+    // The token is long, because pcs keeps a small machine busy.
+    cluster::configure(&pair.lab, &NODES, None, 5000);
     for server in SERVERS {
         pair.lab.inside(server, include_str!("front_ends/prepare.sh"));
-        // pcs keeps a small machine busy.
-        pair.lab.inside(server, "sed -i 's/token: .*/token: 5000/' /etc/corosync/corosync.conf");
         cluster::daemon(&pair.lab, server, "cluster daemon");
     }
     pair.lab.wait_until(Duration::from_secs(60), "drbd0", "crm_mon -1 | grep 'Online: . drbd0 drbd1 '");

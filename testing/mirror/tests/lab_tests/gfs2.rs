@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
-use testing_lab::can_run;
-
-const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
+use fixtures::can_run;
+use fixtures::pair::{Pair, PairOptions, SERVERS, quick_resource};
 
 /// A shell command that adds the tutorial's GFS2 mount to /etc/fstab.
 const FSTAB: &str =
@@ -20,7 +18,7 @@ fn gfs2_goes_with_the_role() {
     if !can_run("gfs2_goes_with_the_role") {
         return;
     }
-    let pair = Pair::mirrored(PairOptions { partition_mib: 256, ..PairOptions::small("gfs2") }, MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions { partition_mib: 256, ..PairOptions::small("gfs2") });
     let lab = &pair.lab;
     let holds = |server: &str, sums: &str| {
         lab.inside(server, &format!("cd /clustered && sha256sum -c --quiet <<'END'\n{sums}END"));
@@ -61,8 +59,7 @@ fn gfs2_while_both_daemons_are_upgraded() {
     if !can_run("gfs2_while_both_daemons_are_upgraded") {
         return;
     }
-    let pair =
-        Pair::mirrored(PairOptions { partition_mib: 256, ..PairOptions::small("gfs2-upgrade") }, MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions { partition_mib: 256, ..PairOptions::small("gfs2-upgrade") });
     let lab = &pair.lab;
     lab.inside(
         "drbd0",
@@ -88,7 +85,7 @@ fn gfs2_on_one_of_two_primaries_after_the_other() {
     if !can_run("gfs2_on_one_of_two_primaries_after_the_other") {
         return;
     }
-    let pair = Pair::mirrored(PairOptions::small("gfs2-dual"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("gfs2-dual"));
     let lab = &pair.lab;
     for server in SERVERS {
         lab.inside(

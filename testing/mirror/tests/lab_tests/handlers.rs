@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mirror::pair::{Pair, PairOptions, quick_resource};
-use testing_lab::can_run;
+use fixtures::can_run;
+use fixtures::pair::{Pair, PairOptions, quick_resource};
 
 const TIMEOUT: Duration = Duration::from_secs(45);
 

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use mirror::pair::{Pair, PairOptions, quick_resource};
-use testing_lab::can_run;
+use fixtures::can_run;
+use fixtures::pair::{Pair, PairOptions, quick_resource};
 
 const RULES: [(u8, &str); 2] = [
     (55, include_str!("../../../../crates/lockstep/units/55-lockstep-drbd.rules")),

@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use mirror::load::LOAD;
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
-use testing_lab::can_run;
-
-const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
+use fixtures::can_run;
+use fixtures::pair::{Pair, PairOptions, SERVERS, quick_resource};
 
 const WRITE: &str = "dd if=/dev/urandom of=/dev/drbd0 bs=4k count=64 oflag=direct status=none";
 
@@ -25,7 +22,7 @@ fn a_disk_that_hangs_is_let_go() {
     if !can_run("a_disk_that_hangs_is_let_go") {
         return;
     }
-    hang_and_detach(&Pair::mirrored(PairOptions::small("hangs"), MIRROR_LOAD));
+    hang_and_detach(&Pair::mirrored(PairOptions::small("hangs")));
 }
 
 #[test]
@@ -33,11 +30,13 @@ fn a_disk_that_hangs_is_let_go_without_io_uring() {
     if !can_run("a_disk_that_hangs_is_let_go_without_io_uring") {
         return;
     }
-    let pair = Pair::booted(PairOptions::small("threads"), MIRROR_LOAD);
+    let pair = Pair::bare(PairOptions::small("threads"));
     pair.configure(&quick_resource());
     for server in SERVERS {
         // The daemon inherits the seccomp filter of the command that starts it.
-        pair.lab.inside(server, &format!("{LOAD} without-io-uring drbdadm new-resource r0"));
+        let program = env!("CARGO_BIN_EXE_without-io-uring").as_ref();
+        pair.lab.server(server).upload(program, "install /dev/stdin /root/without-io-uring");
+        pair.lab.inside(server, "/root/without-io-uring drbdadm new-resource r0");
         pair.lab.wait_until(
             Duration::from_secs(5),
             server,
@@ -53,7 +52,7 @@ fn a_primary_without_data_fails_flushes_and_can_be_demoted() {
     if !can_run("a_primary_without_data_fails_flushes_and_can_be_demoted") {
         return;
     }
-    let pair = Pair::mirrored(PairOptions::small("nodata"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("nodata"));
     pair.lab.inside("drbd0", &format!("drbdadm detach r0 && {WRITE} && sync /dev/drbd0"));
     pair.lab.inside("drbd1", "drbdadm disconnect --force r0");
     pair.await_state("drbd0", "WFConnection", "Primary/Unknown", "Diskless/DUnknown");

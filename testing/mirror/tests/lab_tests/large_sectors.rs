@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use fixtures::can_run;
+use fixtures::pair::{Pair, PairOptions, SERVERS, quick_resource};
 use mirror::kills::WORKER;
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
-use testing_lab::can_run;
 
 /// Gives each server /dev/disk0 with the given sector size, and syncs a device that ends within a sector.
 fn mirrored(test: &'static str, sector_bytes: [u32; 2]) -> Pair {

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
+use fixtures::can_run;
+use fixtures::pair::{Pair, PairOptions, SERVERS, quick_resource};
 use mirror::kills::WORKER;
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
-use testing_lab::can_run;
-
-const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -19,7 +17,7 @@ fn a_bad_sector_costs_only_itself_even_after_a_failover() {
     if !can_run("a_bad_sector_costs_only_itself_even_after_a_failover") {
         return;
     }
-    let pair = Pair::mirrored(PairOptions::small("badsector"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("badsector"));
     let lab = &pair.lab;
     // The partition starts at 1 MiB, so this is block 2560 of the device.
     lab.fault(&["volume", "drbd0", "error", "--read", "--range", "11M-11268K"]);
@@ -55,7 +53,7 @@ fn a_second_growth_finds_the_current_meta_data_on_both_nodes() {
     if !can_run("a_second_growth_finds_the_current_meta_data_on_both_nodes") {
         return;
     }
-    let pair = Pair::booted(PairOptions::small("regrow"), MIRROR_LOAD);
+    let pair = Pair::bare(PairOptions::small("regrow"));
     let lab = &pair.lab;
     let grow = |mib: u32| {
         for server in SERVERS {
@@ -93,7 +91,7 @@ fn a_new_worker_does_not_serve_from_a_disk_that_has_failed() {
     if !can_run("a_new_worker_does_not_serve_from_a_disk_that_has_failed") {
         return;
     }
-    let pair = Pair::mirrored(PairOptions::small("stale"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("stale"));
     let lab = &pair.lab;
     let write = |word: &str| {
         format!("printf {word} | dd of=/dev/drbd0 bs=4096 conv=sync,fsync oflag=direct status=none")

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 const SERVER: &str = "node";
 
@@ -11,12 +11,10 @@ fn every_worker_is_replaced_without_the_kernels_resend() {
     if !can_run("every_worker_is_replaced_without_the_kernels_resend") {
         return;
     }
-    let lab = TestLab::new("old-kernel");
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+    let lab = TestLab::with_network("old-kernel");
     lab.boot_with("This system", "tiny", SERVER, &["net"]);
     for disk in ["xvdb", "xvdc"] {
-        lab.nova(&["volume-create", "--display-name", disk, "1"]);
-        lab.nova(&["volume-attach", SERVER, disk, &format!("/dev/{disk}")]);
+        lab.add_disk(SERVER, disk, &format!("/dev/{disk}"));
     }
     lab.inside(
         SERVER,

@@ -2,10 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
-use testing_lab::can_run;
-
-const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
+use fixtures::can_run;
+use fixtures::pair::{Pair, PairOptions, SERVERS, quick_resource};
 
 /// Exit codes of drbdsetup, which drbdadm passes on.
 mod code {
@@ -15,7 +13,7 @@ mod code {
 
 /// Returns a pair in sync whose backing devices are the regular files /root/disk.
 fn on_files(test: &'static str) -> Pair {
-    let pair = Pair::booted(PairOptions::small(test), MIRROR_LOAD);
+    let pair = Pair::bare(PairOptions::small(test));
     for server in SERVERS {
         pair.lab.inside(server, "truncate -s 32M /root/disk");
     }
@@ -31,7 +29,7 @@ fn another_secret_is_no_peer() {
     if !can_run("another_secret_is_no_peer") {
         return;
     }
-    let pair = Pair::booted(PairOptions::small("secret"), MIRROR_LOAD);
+    let pair = Pair::bare(PairOptions::small("secret"));
     let lab = &pair.lab;
     pair.configure_one("drbd0", &quick_resource());
     pair.configure_one("drbd1", &quick_resource().replace("dupersupersecret", "duperpublicsecret"));
@@ -66,7 +64,7 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
     if !can_run("what_cannot_be_is_refused_and_changes_nothing") {
         return;
     }
-    let pair = Pair::booted(PairOptions::small("refused"), MIRROR_LOAD);
+    let pair = Pair::bare(PairOptions::small("refused"));
     let lab = &pair.lab;
     pair.configure(&quick_resource());
     lab.expect_status("drbd0", "drbdadm primary r0", 10);
@@ -112,7 +110,7 @@ fn disks_that_are_too_small() {
     if !can_run("disks_that_are_too_small") {
         return;
     }
-    let pair = Pair::booted(PairOptions::small("size"), MIRROR_LOAD);
+    let pair = Pair::bare(PairOptions::small("size"));
     let lab = &pair.lab;
     // Too small for any meta-data.
     lab.inside("drbd1", "printf 'n\\np\\n2\\n\\n+64K\\nw\\n' | fdisk /dev/xvdf");
@@ -139,7 +137,7 @@ fn a_pulled_cable_is_noticed_and_healed() {
     if !can_run("a_pulled_cable_is_noticed_and_healed") {
         return;
     }
-    let pair = Pair::mirrored(PairOptions::small("cable"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("cable"));
     let lab = &pair.lab;
     let write = "dd if=/dev/urandom of=/dev/drbd0 bs=64k count=8 oflag=direct conv=notrunc status=none";
     for server in ["drbd1", "drbd0"] {

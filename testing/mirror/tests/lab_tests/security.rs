@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use capabilities::Daemon;
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 const SERVER: &str = "node";
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -81,12 +81,10 @@ fn with_role(role: &str, command: &str) -> String {
 
 impl Server {
     fn start() -> Self {
-        let lab = TestLab::new("security");
-        lab.nova(&["network-create", "net", "10.1.0.0/24"]);
+        let lab = TestLab::with_network("security");
         lab.boot_with("This system", "tiny", SERVER, &["net"]);
         lab.boot_with("This system", "systemd", "client", &["net"]);
-        lab.nova(&["volume-create", "--display-name", "disk", "1"]);
-        lab.nova(&["volume-attach", SERVER, "disk", "/dev/xvdb"]);
+        lab.add_disk(SERVER, "disk", "/dev/xvdb");
         let groups = include_str!("../../../../crates/lockstep/units/lockstep.sysusers");
         lab.inside(SERVER, &format!("systemd-sysusers - <<'FILE'\n{groups}g lockstep-nothing -\nFILE"));
         lab.inside(

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
+use fixtures::pair::{Pair, PairOptions, SERVERS, quick_resource};
+use fixtures::{TestLab, can_run, cluster};
 use serde_json::Value;
-use testing_lab::{TestLab, can_run, cluster};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
-use testing_lab::{can_run, cluster};
+use fixtures::pair::{NODES, Pair, PairOptions, SERVERS, quick_resource};
+use fixtures::{can_run, cluster};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const NODES: [(&str, &str); 2] = [("drbd0", "172.16.16.4"), ("drbd1", "172.16.16.3")];
 const MOUNT: &str = "mkdir -p /shared && drbdadm primary r0 && mount -t gfs2 /dev/drbd0 /shared";
 
 struct Site(Pair);
@@ -28,10 +27,8 @@ impl Site {
 
     fn shared(test: &'static str, secauth: &str) -> Self {
         let site = Self::mirror(test, "allow-two-primaries yes;");
-        cluster::configure_with_witness(&site.0.lab, &NODES, None);
-        site.both(&format!(
-            "sed -i 's/secauth: on/secauth: {secauth}/; s/token: .*/token: 5000/' /etc/corosync/corosync.conf"
-        ));
+        cluster::configure(&site.0.lab, &NODES, None, 5000);
+        site.both(&format!("sed -i 's/secauth: on/secauth: {secauth}/' /etc/corosync/corosync.conf"));
         SERVERS.iter().for_each(|server| cluster::daemon(&site.0.lab, server, "cluster daemon"));
         site.wait("drbd0", "crm configure primitive dlm ocf:pacemaker:controld");
         site.run(

@@ -1,9 +1,7 @@
 //! Part one of the tutorial, and routine administration of the resulting resource.
 
-use mirror::pair::{Pair, PairOptions, SERVERS, TUTORIAL_RES};
-use testing_lab::can_run;
-
-const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
+use fixtures::can_run;
+use fixtures::pair::{Pair, PairOptions, SERVERS, TUTORIAL_RES};
 
 #[test]
 fn the_tutorials_part_one() {
@@ -12,7 +10,7 @@ fn the_tutorials_part_one() {
     }
     let options =
         PairOptions { image: "5cebb13a-f783-4f8c-8058-c4182c724ccd", ..PairOptions::small("tutorial") };
-    let pair = Pair::booted(options, MIRROR_LOAD);
+    let pair = Pair::bare(options);
     let lab = &pair.lab;
     pair.configure(TUTORIAL_RES);
     for server in SERVERS {
@@ -70,7 +68,7 @@ fn demote_write_on_the_peer_promote_read() {
     if !can_run("demote_write_on_the_peer_promote_read") {
         return;
     }
-    let pair = Pair::mirrored(PairOptions::small("stale"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("stale"));
     let lab = &pair.lab;
     // Write through the page cache at the start of the device, and with direct I/O in the middle.
     let write = |server: &str, word: &str| {
@@ -103,7 +101,7 @@ fn a_lost_server_resyncs_only_what_differs() {
     if !can_run("a_lost_server_resyncs_only_what_differs") {
         return;
     }
-    let pair = Pair::mirrored(PairOptions::small("resync"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("resync"));
     let lab = &pair.lab;
     let begun = |server: &str| -> Vec<u64> {
         let kib = |line: &str| line.split_once("will sync ")?.1.split(' ').next()?.parse().ok();
@@ -137,7 +135,7 @@ fn nbd_and_loop_serve_the_same_disk() {
     if !can_run("nbd_and_loop_serve_the_same_disk") {
         return;
     }
-    let pair = Pair::mirrored(PairOptions::small("nbd"), MIRROR_LOAD);
+    let pair = Pair::mirrored(PairOptions::small("nbd"));
     let lab = &pair.lab;
     if let Some(tool) = ["nbdinfo", "nbdcopy"]
         .into_iter()

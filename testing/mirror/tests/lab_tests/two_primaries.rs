@@ -1,13 +1,13 @@
 //! Workers die and are upgraded under two primaries that both write.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use checked_writer::contents::{BLOCK_BYTES, version_of_block};
+use fixtures::cluster::{self, Witness};
+use fixtures::pair::{NODES, Pair, PairOptions, SERVERS, quick_resource};
+use fixtures::writer::{self, Records};
+use fixtures::{Server, can_run};
 use mirror::kills::WORKER;
-use mirror::pair::{Pair, PairOptions, SERVERS, quick_resource};
-use testing_lab::can_run;
-use testing_lab::cluster::{self, Witness};
-
-const NODES: [(&str, &str); 2] = [("drbd0", "172.16.16.4"), ("drbd1", "172.16.16.3")];
 
 const FENCING: &str = "  handlers { fence-peer \"/usr/local/bin/lockstep cluster fence-peer\"; }\n  \
                        disk { fencing resource-and-stonith; ";
@@ -16,35 +16,34 @@ const FENCING: &str = "  handlers { fence-peer \"/usr/local/bin/lockstep cluster
 /// which a peer would be fenced.
 const RECOVERY_MAX: Duration = Duration::from_secs(25);
 
-const BLOCK_BYTES: usize = 4096;
-
 /// Number of blocks in the part of the DRBD device that each server writes to. The two parts do not overlap.
 const BLOCKS_PER_SERVER: usize = 8000;
 
-/// Promotes both DRBD nodes, and starts a background loop on each that writes numbered blocks. Each node
-/// lists the numbers of its acknowledged writes in /run/acked.
+/// The servers, each with the first block of its part and the records that it writes there.
+fn writers(pair: &Pair) -> [(Server<'_>, usize, Records); 2] {
+    std::array::from_fn(|part| {
+        let first = part * BLOCKS_PER_SERVER;
+        (pair.lab.server(SERVERS[part]), first, Records::on_device("/dev/drbd0", first, BLOCKS_PER_SERVER))
+    })
+}
+
+/// Promotes both DRBD nodes, and starts a writer on each.
 fn start_writers(pair: &Pair, resource: &str) {
     pair.mirror(&resource.replace("cram-hmac-alg", "allow-two-primaries; cram-hmac-alg"));
     pair.lab.inside("drbd1", "drbdadm primary r0");
-    for (part, server) in SERVERS.into_iter().enumerate() {
-        let first = part * BLOCKS_PER_SERVER;
-        let last = (part + 1) * BLOCKS_PER_SERVER - 1;
-        let write =
-            "printf '%4096d' $i | dd of=/dev/drbd0 bs=4k seek=$i iflag=fullblock oflag=direct conv=fsync";
-        let writer = format!(
-            "for i in $(seq {first} {last}); do test -e /run/stop && break; {write} || {{ status=1; break; }}; \
-             echo $i >> /run/acked; sleep 0.02; done; echo ${{status-0}} > /run/ended"
-        );
-        pair.lab.inside(server, &format!("touch /run/acked; ({writer}) >/dev/null 2>&1 </dev/null &"));
+    for (server, _, records) in writers(pair) {
+        writer::install(server);
+        records.start(server);
     }
     await_writes(pair);
 }
 
 #[track_caller]
 fn await_writes(pair: &Pair) {
-    for server in SERVERS {
-        let before = pair.lab.inside(server, "cat /run/acked").lines().count();
-        pair.lab.wait_until(RECOVERY_MAX, server, &format!("test $(wc -l < /run/acked) -gt {}", before + 1));
+    for (server, _, records) in writers(pair) {
+        let began = Instant::now();
+        records.progress(server);
+        assert!(began.elapsed() < RECOVERY_MAX, "the writes on {} resumed late", server.name());
     }
     for server in SERVERS {
         pair.await_in_sync(server, "Primary/Primary");
@@ -61,11 +60,10 @@ fn kill(pair: &Pair, servers: &[&str]) {
 
 /// Checks that no write failed and that both disks contain every acknowledged block.
 fn check_disks(pair: &Pair) {
-    let mut acked = String::new();
-    for server in SERVERS {
-        pair.lab.inside(server, "touch /run/stop");
-        pair.lab.wait_until(RECOVERY_MAX, server, "grep -qx 0 /run/ended");
-        acked += &pair.lab.inside(server, "cat /run/acked");
+    let mut synced_blocks = Vec::new();
+    for (server, first, records) in writers(pair) {
+        records.stop(server);
+        synced_blocks.extend((first..).zip(1..=records.reports(&[server]).last_synced()));
     }
     for server in SERVERS {
         let log = pair.log(server);
@@ -74,9 +72,9 @@ fn check_disks(pair: &Pair) {
     }
     let [one, other] = pair.down_and_read();
     assert!(one == other, "the disks differ");
-    for number in acked.lines() {
-        let block = &one[number.parse::<usize>().unwrap() * BLOCK_BYTES..][..BLOCK_BYTES];
-        assert!(block == format!("{number:>BLOCK_BYTES$}").as_bytes(), "block {number} is lost");
+    for (block, record) in synced_blocks {
+        let found = version_of_block(&one[block * BLOCK_BYTES..][..BLOCK_BYTES], block as u64);
+        assert_eq!(found, Some(record), "block {block} is lost");
     }
 }
 

@@ -3,11 +3,9 @@
 
 use std::time::Duration;
 
+use fixtures::can_run;
+use fixtures::pair::{Pair, PairOptions, SERVERS};
 use mirror::kills::WORKER;
-use mirror::pair::{Pair, PairOptions, SERVERS};
-use testing_lab::can_run;
-
-const MIRROR_LOAD: &str = env!("CARGO_BIN_EXE_mirror-load");
 
 /// The drbd.conf text of the test's two resources: r0 with volumes 0 and 7, and r1 with one volume and no
 /// `volume` section.
@@ -83,7 +81,7 @@ fn two_volumes_and_two_resources() {
     if !can_run("two_volumes_and_two_resources") {
         return;
     }
-    let pair = Pair::booted(PairOptions::small("volumes"), MIRROR_LOAD);
+    let pair = Pair::bare(PairOptions::small("volumes"));
     let lab = &pair.lab;
     pair.configure(&resources(""));
     for server in SERVERS {

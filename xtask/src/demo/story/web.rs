@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, anyhow, ensure};
-use testing_lab::tutorial::{RowStatus, Step, parts, steps};
+use fixtures::tutorial::{RowStatus, Step, parts, steps};
 
 use crate::demo::story::{POLL, STATE_TIME_MAX, Story};
 use crate::demo::tutorial::{self, SIEGE};

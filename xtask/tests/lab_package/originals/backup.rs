@@ -10,7 +10,7 @@ const START: &str = "systemctl start corosync glusterd";
 
 #[test]
 fn a_restored_node_gets_the_current_state_and_a_restored_cluster_the_saved_one() {
-    if !testing_lab::can_run("a_restored_node_gets_the_current_state_and_a_restored_cluster_the_saved_one") {
+    if !fixtures::can_run("a_restored_node_gets_the_current_state_and_a_restored_cluster_the_saved_one") {
         return;
     }
     let site = Site::boot("deb-backup", &["alpha", "bravo"], &[]);
@@ -31,8 +31,8 @@ fn a_restored_node_gets_the_current_state_and_a_restored_cluster_the_saved_one()
     set("saved");
     bravo.wait("grep issaved /var/lib/glusterd/vols/v/info");
     site.all("lockstep backup create node.tar.gz; test $(stat -c %a node.tar.gz) = 600");
-    alpha.expect("lockstep backup create node.tar.gz", 1, &["exists"]);
-    alpha.expect("lockstep backup restore node.tar.gz", 1, &["stop them first"]);
+    alpha.says(1, "lockstep backup create node.tar.gz", &["exists"]);
+    alpha.says(1, "lockstep backup restore node.tar.gz", &["stop them first"]);
     set("later");
 
     bravo.run(&format!("{STOP_AND_WIPE}; lockstep backup restore node.tar.gz; {START}"));

@@ -1,7 +1,7 @@
 //! Boot and shutdown beside the units of iSCSI, LVM and libvirt.
 
 use super::take_over;
-use crate::site::Site;
+use crate::site::{Checks, Site};
 
 /// Stand-ins with the order that Debian's units have.
 const UNITS: &str = r"unit() {
@@ -17,7 +17,7 @@ const UNITS: &str = r"unit() {
 
 #[test]
 fn storage_outlasts_the_daemons_and_a_dead_peer_does_not_delay_logins() {
-    if !testing_lab::can_run("storage_outlasts_the_daemons_and_a_dead_peer_does_not_delay_logins") {
+    if !fixtures::can_run("storage_outlasts_the_daemons_and_a_dead_peer_does_not_delay_logins") {
         return;
     }
     let site = Site::boot("deb-boot", &["alpha", "bravo"], &[]);
@@ -25,7 +25,7 @@ fn storage_outlasts_the_daemons_and_a_dead_peer_does_not_delay_logins() {
     site.all(&format!("{}; systemctl enable --now corosync glusterd", take_over()));
     alpha.run(&format!("gluster peer probe bravo; {UNITS}"));
     site.server("bravo").run("systemctl stop corosync glusterd");
-    alpha.reboot(&[
+    alpha.reboot_in_order(&[
         ("Stopped libvirtd.service", "Stopping lockstep-mounts.service"),
         ("Stopped libvirt-guests.service", "Stopping lockstep-mounts.service"),
         ("Stopped glusterd.service", "Stopping lockstep-bricks.service"),

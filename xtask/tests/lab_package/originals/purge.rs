@@ -1,7 +1,9 @@
 //! Upgrading and purging Debian's packages, with their own scripts, under a node that Lockstep has taken over.
 
+use fixtures::Server;
+
 use super::{REPACK, take_over};
-use crate::site::{EXAMPLES, Server, Site};
+use crate::site::{EXAMPLES, Site};
 
 /// A container's policy keeps packages from starting services. apt's `PATH` lacks the lab's own update-rc.d.
 const AS_APT: &str = "rm -f /usr/sbin/policy-rc.d; export PATH=/usr/sbin:/usr/bin:/sbin:/bin";
@@ -19,7 +21,7 @@ const SERVICES: &str =
 
 #[test]
 fn upgrading_and_purging_the_originals_changes_nothing() {
-    if !testing_lab::can_run("upgrading_and_purging_the_originals_changes_nothing") {
+    if !fixtures::can_run("upgrading_and_purging_the_originals_changes_nothing") {
         return;
     }
     let site = Site::boot("deb-purge", &["alpha"], &["xvdb"]);
@@ -32,9 +34,9 @@ fn upgrading_and_purging_the_originals_changes_nothing() {
     assert_eq!(state(), before);
     // Nothing can rename a mount point, so its script must not run.
     alpha.run("mount --bind /var/lib/corosync /var/lib/corosync");
-    alpha.expect(
-        &format!("{AS_APT}; dpkg --purge --force-depends corosync"),
+    alpha.says(
         2,
+        &format!("{AS_APT}; dpkg --purge --force-depends corosync"),
         &["would empty the mount point"],
     );
     alpha.run("umount /var/lib/corosync");
@@ -66,9 +68,9 @@ fn set_up(alpha: &Server<'_>) {
         take_over()
     ));
     alpha.wait("crm configure property stonith-enabled=false cluster-name=kept");
-    alpha.expect(
-        "/etc/ha.d/resource.d/drbddisk r0 status; /sbin/gfs2_mkfs --help; /sbin/gfs2_fsck --help",
+    alpha.says(
         0,
+        "/etc/ha.d/resource.d/drbddisk r0 status; /sbin/gfs2_mkfs --help; /sbin/gfs2_fsck --help",
         &["running", "Usage: mkfs.gfs2"],
     );
     alpha.run("env -i PATH=/usr/sbin /usr/sbin/crm_mon --one-shot");

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use testing_lab::{TestLab, can_run, cluster};
+use fixtures::{TestLab, can_run, cluster, mirror};
 
 use crate::browser::Browser;
 use crate::site::{PASSWORD, Site, free_port};
@@ -11,21 +11,16 @@ const TEST: &str = "a_cluster_is_drawn_and_a_power_cut_shows_within_two_seconds"
 const TIMEOUT: Duration = Duration::from_secs(60);
 const SERVERS: [(&str, &str); 3] = [("alpha", "10.1.0.2"), ("beta", "10.1.0.3"), ("gamma", "10.1.0.4")];
 
-/// The first sync outlasts the test.
-const RESOURCE: &str = r#"resource r0 {
-    device /dev/drbd0; disk /dev/xvdb; meta-disk internal;
-    net { cram-hmac-alg sha1; shared-secret "planted-secret"; }
-    disk { c-plan-ahead 0; resync-rate 5M; }
-    on alpha { address 10.1.0.2:7788; }
-    on beta { address 10.1.0.3:7788; }
-}"#;
+/// The mirror's options. With them, its first sync outlasts the test.
+const MIRROR: &str = r#"net { cram-hmac-alg sha1; shared-secret "planted-secret"; }
+    disk { c-plan-ahead 0; resync-rate 5M; }"#;
 
 const LOAD: &str = "while sleep 0.5; do dd if=/dev/zero of=$0/$((RANDOM % 40)) bs=64k count=$((RANDOM % 12)) conv=fsync; done";
 
 #[test]
 fn a_cluster_is_drawn_and_a_power_cut_shows_within_two_seconds() {
     let Some(mut browser) = can_run(TEST).then(|| Browser::start(TEST)).flatten() else { return };
-    let lab = TestLab::new("console");
+    let lab = TestLab::with_network("console");
     boot(&lab);
     start_storage(&lab);
     browser.resize(1360, 1250);
@@ -60,7 +55,6 @@ fn a_cluster_is_drawn_and_a_power_cut_shows_within_two_seconds() {
 
 fn boot(lab: &TestLab) {
     let site = Site::certified(&SERVERS.map(|(name, _)| name));
-    lab.nova(&["network-create", "net", "10.1.0.0/24"]);
     for (server, _) in SERVERS {
         let init = if server == "alpha" { "systemd" } else { "tiny" };
         let options =
@@ -81,21 +75,13 @@ fn boot(lab: &TestLab) {
 }
 
 fn start_storage(lab: &TestLab) {
-    cluster::configure_with_witness(lab, &SERVERS, None);
+    // The token is longer than the console may take, and long enough that load evicts no node.
+    cluster::configure(lab, &SERVERS, None, 3000);
     for (server, _) in SERVERS {
-        // Longer than the console may take, and long enough that load evicts no node.
-        lab.inside(server, "sed -i 's/token: .*/token: 3000/' /etc/corosync/corosync.conf && glusterd");
+        lab.inside(server, "glusterd");
         cluster::daemon(lab, server, "cluster daemon");
     }
-    for server in ["alpha", "beta"] {
-        lab.nova(&["volume-create", "--display-name", server, "1"]);
-        lab.nova(&["volume-attach", server, server, "/dev/xvdb"]);
-        lab.inside(
-            server,
-            &format!("mkdir -p /etc/drbd.d && umask 077 && echo '{RESOURCE}' > /etc/drbd.d/r0.res"),
-        );
-        lab.inside(server, "drbdadm create-md r0 && drbdadm up r0");
-    }
+    mirror::up(lab, [SERVERS[0], SERVERS[1]], MIRROR);
     lab.wait_until(TIMEOUT, "alpha", "crm configure property stonith-enabled=false");
     lab.inside(
         "alpha",

@@ -30,7 +30,7 @@ impl Site {
     }
 
     pub fn command(&self, words: &str) -> Command {
-        let mut command = Command::new(testing_lab::program());
+        let mut command = Command::new(fixtures::program());
         command.args(words.split_whitespace()).current_dir(&self.0).stdout(Stdio::piped());
         command.env("LOCKSTEP_RUN", self.path("run")).env("LOCKSTEP_TLS_DIR", self.path("tls/localhost"));
         command

@@ -8,13 +8,12 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::ensure;
+use fixtures::container::Container;
+use fixtures::subprocess::{Finished, output};
 
 use super::programs::{Client, Program, Programs, fill_script};
 use super::verdict::{Outcome, Promise};
 use super::{Side, Trial};
-use crate::container::Container;
-use crate::lockstep;
-use crate::subprocess::{Finished, output};
 use crate::uml::{Emulator, MAILBOX, Machine};
 
 /// Large enough that Lockstep does not treat the empty file system as low on space, and cache less.
@@ -122,7 +121,7 @@ impl Node {
                 "while losetup --noheadings --associated {disk} | grep -q .; do sleep 0.1; done
                 device=$(losetup --find --show {disk}); trap 'losetup --detach $device' EXIT
                 {} mount.gfs2 $device $top",
-                lockstep::path().display(),
+                fixtures::program().display(),
                 disk = disk.display()
             ),
         };

@@ -6,13 +6,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use fixtures::container::Container;
+use fixtures::subprocess::{Finished, output};
 
 use super::programs::Programs;
 use super::safeguards::{SSH_SCRIPT, Safeguard};
 use super::{Side, Trial};
-use crate::container::Container;
-use crate::lockstep;
-use crate::subprocess::{Finished, output};
 use crate::uml::Segment;
 
 /// The limit for a script, and for repeating one until it succeeds. A survey may wait for a dead client's locks.
@@ -98,7 +97,7 @@ impl<'a> Host<'a> {
     pub fn boot(&mut self) -> anyhow::Result<()> {
         let program = match self.trial.side {
             Side::Original => String::new(),
-            Side::Lockstep => lockstep::path().display().to_string(),
+            Side::Lockstep => fixtures::program().display().to_string(),
         };
         let directory = self.directory().display().to_string();
         let container = Container::start(SETUP, &[self.name(), &directory, &self.hosts_file, &program])?;

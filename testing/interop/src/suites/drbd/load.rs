@@ -5,14 +5,13 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
-use mirror::ledger::Ledger;
-use mirror::stamp::BLOCK_BYTES;
+use checked_writer::Ledger;
+use checked_writer::contents::BLOCK_BYTES;
 
 use crate::drbd_node::DrbdNode;
 
-/// The name of the program that generates writes to a DRBD device in tests. It is built into the same
-/// directory as the test executable.
-const PROGRAM: &str = "mirror-load";
+/// The writer's name in the directory that a node shares with the host.
+const PROGRAM: &str = "checked-writer";
 
 /// The number of 4 KiB blocks (16 MiB) at the start of the DRBD device that the test's load generator writes
 /// to. The limit keeps the resync after a crash smaller than a full sync.
@@ -41,7 +40,7 @@ impl Writes {
     /// Starts the test's load generator on the DRBD Primary `side`, and waits for its first acknowledged
     /// write.
     pub fn start(&mut self, side: &mut dyn DrbdNode) -> anyhow::Result<()> {
-        let program = std::env::current_exe()?.with_file_name(PROGRAM);
+        let program = fixtures::writer::program();
         let copy = side.shared_dir().join(PROGRAM);
         if !copy.exists() {
             fs::copy(&program, copy).with_context(|| format!("cannot copy {}", program.display()))?;
@@ -54,8 +53,8 @@ impl Writes {
         let first = self.runs << 32;
         side.run(&format!(
             "cd {shelf}; rm -f load{minor}.*\n\
-             setsid sh -c '{{ sleep 600 & echo $! >load{minor}.stop; wait; }} | ./{PROGRAM} stamps /dev/drbd{minor} {seed} {first} {BLOCKS} \
-             >load{minor}.log 2>load{minor}.err; echo $? >load{minor}.status' </dev/null >/dev/null 2>&1 &\n\
+             setsid sh -c './{PROGRAM} scatter /dev/drbd{minor} --seed {seed} --first-version {first} --blocks {BLOCKS} \
+             >load{minor}.log 2>load{minor}.err & echo $! >load{minor}.pid; wait $!; echo $? >load{minor}.status' </dev/null >/dev/null 2>&1 &\n\
              for i in $(seq 200); do [ -s load{minor}.log ] && exit 0; sleep 0.05; done; cat load{minor}.err; exit 1"
         ))?;
         Ok(())
@@ -66,7 +65,7 @@ impl Writes {
         let shelf = side.shared_dir_inside();
         let minor = self.minor;
         side.run(&format!(
-            "cd {shelf}; kill $(cat load{minor}.stop)\n\
+            "cd {shelf}; kill $(cat load{minor}.pid)\n\
              for i in $(seq 600); do [ -s load{minor}.status ] && break; sleep 0.05; done\n\
              [ \"$(cat load{minor}.status)\" = 0 ] || {{ cat load{minor}.err; exit 1; }}"
         ))?;

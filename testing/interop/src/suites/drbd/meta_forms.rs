@@ -90,7 +90,7 @@ pub fn crash_with_external_metadata(table: &mut Testbed) -> anyhow::Result<()> {
     // Kill the daemon and its supervisor together. The node and its disks stay.
     ours.run(
         "sleep 1; kill -9 $(pidof lockstep); umount -l /run/lockstep/drbd/minor-0; rm -f /dev/drbd0\n\
-         for i in $(seq 100); do pidof mirror-load >/dev/null || break; sleep 0.1; done",
+         for i in $(seq 100); do pidof checked-writer >/dev/null || break; sleep 0.1; done",
     )?;
     writes.record_crash()?;
     kernel.await_state("WFConnection *")?;

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
+use fixtures::subprocess::{Finished, output};
 use tempfile::TempDir;
 
 use super::ublk_node::UblkNode;
 use crate::drbd_node::DrbdNode;
 use crate::lockstep_node::{self, LockstepNode};
 use crate::loop_device::LoopDevice;
-use crate::subprocess::{Finished, output};
 use crate::tutorial::{DISK_BYTES, Host, ResourceConfig, USABLE_BYTES};
 use crate::uml::{self, Node, Segment};
 

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use fixtures::subprocess::Finished;
+
 use crate::drbd_node::DrbdNode;
-use crate::subprocess::Finished;
 use crate::tutorial::Host;
 use crate::uml::{Emulator, Node, Segment};
 

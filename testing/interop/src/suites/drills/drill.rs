@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use fastrand::Rng;
+use fixtures::{Init, Site};
 use procedures::{Episode, Kind};
 use regex::Regex;
 
@@ -14,8 +15,7 @@ use super::recipe::Recipe;
 use super::step::{Action, Claim, Step};
 use super::subject::{Subject, Survey};
 use super::{geo, hardware, mirror, volume};
-use crate::lockstep;
-use crate::site::{Init, Site};
+use crate::versions::Install;
 
 /// How long the administrator waits for something that must happen, because nothing has gone wrong.
 const DUE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -241,7 +241,7 @@ impl<'a, S: Subject> Drill<'a, S> {
                 server.power_on();
                 server.run(hardware::MOUNT_DISKS);
             }
-            Action::Install(name) => self.site.server(name).install(&lockstep::path()),
+            Action::Install(name) => self.site.server(name).install(&fixtures::program()),
             Action::Stall(_) => unreachable!("a stall only changes the next step"),
         }
         Answer { has_succeeded: true, output: String::new() }

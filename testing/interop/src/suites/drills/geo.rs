@@ -1,6 +1,7 @@
 //! Drills on a session from the volume `data` on `near` to `copy` on `far`, after docs/gluster-geo-replication.md.
 
 use fastrand::Rng;
+use fixtures::{START_SSHD, Site};
 use procedures::{Fault, pick, volume};
 
 use super::pool::{Pool, START_GLUSTERD};
@@ -8,7 +9,6 @@ use super::promise::Promise;
 use super::step::{Action, Claim, Step};
 use super::subject::{Procedure, Subject, Survey};
 use super::{hardware, load};
-use crate::site::{START_SSHD, Site};
 
 /// The rate of a slow link between the sites. The load writes faster.
 const SLOW_MBIT: u32 = 2;
@@ -204,7 +204,7 @@ fn start_daemons(server: &'static str) -> Step {
 }
 
 fn start_service(pool: &Pool) -> String {
-    load::start_script(&format!("files /srv/{}", pool.volume))
+    load::start_files(&format!("/srv/{}", pool.volume))
 }
 
 /// Sets a checkpoint and waits for it. A checkpoint's time is in whole seconds, hence the pause before it.

@@ -1,8 +1,9 @@
 //! The disks of a drill's servers. Disk N is mounted at /diskN, and fstab says so.
 
+use fixtures::Site;
+
 use super::promise::Places;
 use super::step::Step;
-use crate::site::Site;
 
 /// Mounts the disks after a boot, which the servers' minimal init does not.
 pub const MOUNT_DISKS: &str =
@@ -20,8 +21,7 @@ pub fn add_disks(site: &Site, server: &'static str, count: u8) {
     for disk in 1..=count {
         let volume = format!("{server}-{disk}");
         let device = device(disk);
-        site.lab().nova(&["volume-create", "--display-name", &volume, "--volume-type", "raw", "1"]);
-        site.lab().nova(&["volume-attach", server, &volume, &device]);
+        site.lab().add_disk_of_type("raw", server, &volume, &device);
         site.server(server).run(&format!(
             "{MKFS} {device}; mkdir /disk{disk}
             echo '{device} /disk{disk} xfs defaults,nofail 0 0' >> /etc/fstab; mount /disk{disk}"

@@ -2,25 +2,41 @@
 
 use std::collections::BTreeMap;
 
+use fixtures::Site;
+use fixtures::writer::{self, LOG, PROGRAM};
+
 use super::promise::{Place, Promise, WholeCopy};
 use super::step::Step;
-use crate::site::Site;
 
-const PROGRAM: &str = "/root/load.py";
 const LEDGER: &str = "/root/synced";
 
 /// A pattern for pgrep(1) that matches a writer, but not the shell that looks for it.
-const WRITER: &str = "'^python3 -S /root/load.py (files|blocks)'";
+const WRITER: &str = "'^/root/checked-writer (files|blocks)'";
+
+/// The subdirectory of a mount that gets the files. It exists only on the volume, so nothing is written while that is
+/// not mounted.
+const DIRECTORY: &str = "load";
 
 pub fn install(site: &Site) {
-    site.servers().for_each(|server| server.write(PROGRAM, include_str!("load.py")));
+    site.servers().for_each(writer::install);
     site.all(&format!("touch {LEDGER}"));
 }
 
-/// A script that starts the writer with these arguments, unless one is running.
-pub fn start_script(arguments: &str) -> String {
+/// A script that starts a writer of files on `mount`, unless a writer is running.
+pub fn start_files(mount: &str) -> String {
+    start(&format!("files {mount}/{DIRECTORY} --host $HOSTNAME"))
+}
+
+/// A script that starts a writer of blocks on the server `a` or `b`, unless a writer is running.
+pub fn start_blocks(devices: &str) -> String {
+    start(&format!("blocks {devices} --node $(test $HOSTNAME = a && echo 0 || echo 1)"))
+}
+
+fn start(arguments: &str) -> String {
+    // The ledger's size makes a new writer begin elsewhere than its predecessor.
     format!(
-        "pgrep -f {WRITER} || setsid -f python3 -S {PROGRAM} {arguments} < /dev/null &>> /root/writer.log"
+        "pgrep -f {WRITER} ||
+            setsid -f {PROGRAM} {arguments} --first-turn $(stat -c %s {LEDGER}) < /dev/null >> {LEDGER} 2>> {LOG}"
     )
 }
 
@@ -36,7 +52,7 @@ pub fn progress(server: &'static str) -> Step {
 
 /// Writes and syncs one file that takes a slow link many seconds.
 pub fn large_file(server: &'static str, mount: &str) -> Step {
-    Step::run(server, format!("python3 -S {PROGRAM} large {mount}"))
+    Step::run(server, format!("{PROGRAM} large {mount}/{DIRECTORY} >> {LEDGER}"))
 }
 
 /// The position up to which each writer's ledger has been read.
@@ -65,19 +81,17 @@ pub fn scan(site: &Site, places: &[Place]) -> Vec<WholeCopy> {
             continue;
         }
         let paths: Vec<&str> = own.iter().map(|place| place.path.as_str()).collect();
-        for line in server.run(&format!("python3 -S {PROGRAM} scan {}", paths.join(" "))).lines() {
-            let words: Vec<&str> = line.split(' ').collect();
-            let [path, name, version, has_its_name, is_kept, has_mode] = words[..] else {
-                panic!("unexpected line: {line}")
-            };
+        for line in server.run(&format!("{PROGRAM} scan {}", paths.join(" "))).lines() {
+            let words: Vec<&str> = line.splitn(5, ' ').collect();
+            let [path, name, version, mode, file] = words[..] else { panic!("unexpected line: {line}") };
             for place in own.iter().filter(|place| place.path == path) {
                 copies.push(WholeCopy {
                     place: (*place).clone(),
                     name: name.to_owned(),
                     version: version.parse().expect("a version"),
-                    has_its_name: has_its_name == "True",
-                    is_kept: is_kept == "True",
-                    is_finished: has_mode == "True",
+                    has_its_name: file == "-" || file == format!("{DIRECTORY}/{name}"),
+                    is_kept: file.starts_with(".lockstep-geo-kept"),
+                    is_finished: mode != "0",
                 });
             }
         }

@@ -2,13 +2,13 @@
 
 use anyhow::Context;
 use fastrand::Rng;
+use fixtures::Site;
 use procedures::{Fault, pick};
 
 use super::promise::{Place, Places, Promise};
 use super::step::{Action, Step};
 use super::subject::{Procedure, Subject, Survey};
 use super::{hardware, load};
-use crate::site::Site;
 
 /// The backing devices, by volume. They are files, because the lab's disks grow only by gigabytes.
 const DISKS: [&str; 2] = ["/disk1/volume0", "/disk1/volume1"];
@@ -224,7 +224,7 @@ fn blank_disks(size_mib: u32) -> String {
 }
 
 fn start_service() -> String {
-    load::start_script("blocks /dev/drbd0 /dev/drbd1")
+    load::start_blocks("/dev/drbd0 /dev/drbd1")
 }
 
 fn promote(node: &'static str) -> Vec<Step> {

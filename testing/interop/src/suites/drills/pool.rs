@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
+use fixtures::Site;
 use procedures::volume::{self, Brick, State, Step as Planned};
 use regex::Regex;
 
@@ -10,7 +11,6 @@ use super::promise::{Place, Places};
 use super::step::{Action, Step};
 use super::subject::Survey;
 use super::{hardware, load};
-use crate::site::Site;
 
 const SEPARATOR: &str = "=====";
 

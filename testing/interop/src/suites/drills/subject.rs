@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
+use fixtures::Site;
 use procedures::{Fault, Kind};
 
 use super::promise::{Promise, WholeCopy};
 use super::step::Step;
 use super::{geo, mirror, volume};
-use crate::site::Site;
 
 /// Returns the steps of a procedure for the present state of `S`, or none if the procedure does not apply.
 pub type Procedure<S> = fn(&mut S, &Site, &mut Rng) -> Vec<Step>;

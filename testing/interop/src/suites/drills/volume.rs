@@ -1,6 +1,7 @@
 //! Drills on a replicated volume. The crate `procedures` has their steps, which the simulation of `glusterd` takes too.
 
 use fastrand::Rng;
+use fixtures::Site;
 use procedures::Fault;
 use procedures::volume::{self, CLIENT, Planner, SERVERS as STORAGE};
 
@@ -9,7 +10,6 @@ use super::promise::Promise;
 use super::step::{Claim, Step};
 use super::subject::{Subject, Survey};
 use super::{hardware, load};
-use crate::site::Site;
 
 const MOUNT: &str = "/srv/data";
 
@@ -79,5 +79,5 @@ impl Subject for Volume {
 }
 
 fn start_service() -> String {
-    load::start_script(&format!("files {MOUNT}"))
+    load::start_files(MOUNT)
 }

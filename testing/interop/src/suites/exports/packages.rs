@@ -6,8 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
+use fixtures::subprocess;
 
-use crate::{qemu, subprocess};
+use crate::qemu;
 
 /// Fills one directory for each role with its packages, and with what they need that this machine lacks.
 const SCRIPT: &str = r#"set -eu

@@ -7,11 +7,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use fixtures::TestLab;
+use fixtures::subprocess::{self, output};
 use tempfile::TempDir;
-use testing_lab::TestLab;
 
 use super::packages;
-use crate::subprocess::{self, output};
 use crate::uml::{Emulator, INIT_SCRIPT, Machine, Segment};
 
 const STEPS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/suites/exports/steps.sh");
@@ -117,7 +117,7 @@ impl Site {
     fn command(&self, step: &str) -> anyhow::Result<String> {
         Ok(format!(
             "env PROGRAM={} PACKAGES={} DISK={} SERVERS='{}' bash {STEPS} {step}",
-            std::path::absolute(crate::program_under_test())?.display(),
+            std::path::absolute(fixtures::program())?.display(),
             packages::directory()?.display(),
             self.storage.disk(),
             self.storage.servers().join(" "),

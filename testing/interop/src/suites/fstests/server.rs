@@ -6,14 +6,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use fixtures::container::Container;
+use fixtures::subprocess::{output, words};
 
 use super::catalog::HostCaches;
 use super::target::{Implementation, Kernel, Product, Target};
 use super::transcript::END;
-use crate::container::Container;
-use crate::subprocess::{output, words};
+use crate::qemu;
 use crate::uml::{Emulator, MAILBOX, Machine, Segment};
-use crate::{lockstep, qemu};
 
 /// A guest has its own /tmp and /run, but sees this directory.
 const STAGE: &str = "/var/tmp/lockstep-fstests-stage";
@@ -40,7 +40,7 @@ impl Stage {
         fs::create_dir(stage.join("suite"))?;
         let mut copy = words("cp -a --parents check common ltp src tools tests/generic");
         output(copy.arg(stage.join("suite")).current_dir(tree))?;
-        let program = lockstep::path();
+        let program = fixtures::program();
         fs::copy(&program, stage.join("lockstep"))
             .with_context(|| format!("cannot copy {}", program.display()))?;
         fs::write(stage.join("check.sh"), include_str!("check.sh"))?;

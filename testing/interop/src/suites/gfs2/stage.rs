@@ -7,14 +7,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use fixtures::container::Container;
+use fixtures::subprocess::{Finished, output};
 use tempfile::TempDir;
 use tree::manifest::Manifest;
 
-use crate::container::Container;
 use crate::drbd_node::DrbdNode;
 use crate::gfs2_fsck::{self, UNLINKED, UNWRITTEN};
-use crate::lockstep;
-use crate::subprocess::{Finished, output};
 use crate::tutorial::Host;
 use crate::uml::{MAILBOX, Node, Segment};
 
@@ -135,7 +134,7 @@ impl Stage {
         let script = format!(
             "shelf={shelf} top={top} internal={internal} interop={} lockstep={}\n{PROLOGUE}{script}",
             interop.display(),
-            lockstep::path().display()
+            fixtures::program().display()
         );
         match implementation {
             Implementation::Kernel => self.kernel()?.finish(&script, SCRIPT_TIME_MAX),
@@ -191,7 +190,7 @@ impl Stage {
 
     fn ours(&mut self) -> anyhow::Result<&Container> {
         if self.ours.is_none() {
-            let container = Container::start(SETUP, &[&lockstep::path().display().to_string()])?;
+            let container = Container::start(SETUP, &[&fixtures::program().display().to_string()])?;
             self.ours = Some(OurSide(container));
         }
         self.ours.as_ref().map(|ours| &ours.0).context("it was just started")

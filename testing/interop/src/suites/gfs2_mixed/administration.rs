@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use block::FileDevice;
+use fixtures::subprocess::output;
 use gfs2_reader::Reader;
 
 use super::cluster::{Cluster, OPTIONS};
@@ -16,7 +17,6 @@ use super::space::{PROMPT_STATFS, Usage, await_usage};
 use super::workload::{COHERENT, Workload};
 use crate::gfs2_fsck::counts::StatfsError;
 use crate::gfs2_fsck::{self, STATFS};
-use crate::subprocess::output;
 
 /// How long Lockstep's freeze waits for the `statfs` glock, which a frozen kernel node's quota daemon may hold.
 const FREEZE_SYNC_TIMEOUT: Duration = Duration::from_secs(5);

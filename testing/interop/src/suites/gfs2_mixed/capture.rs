@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Child, Stdio};
 
-use crate::subprocess::words;
+use fixtures::subprocess::words;
 
 /// A running tcpdump. Dropping it ends the capture.
 pub struct Capture(Child);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use block::FileDevice;
+use fixtures::subprocess::{finish, output, words};
 use gfs2_reader::Reader;
 use tempfile::TempDir;
 
@@ -20,7 +21,6 @@ use super::power_switch::PowerSwitch;
 use super::transcript::Transcript;
 use super::{logs, services};
 use crate::gfs2_fsck::{self, STATFS, UNLINKED, UNWRITTEN, counts};
-use crate::subprocess::{finish, output, words};
 use crate::uml::Segment;
 
 /// The directory below which each cluster keeps its logs. They are deleted unless a scenario fails.

@@ -1,5 +1,7 @@
 //! The configuration files, which are the same on a kernel node and on a Lockstep node.
 
+use fixtures::cluster::corosync_conf;
+
 use super::power_switch;
 
 /// The cluster's name and the file system's, as in the lock table.
@@ -21,37 +23,16 @@ pub fn address(id: usize) -> String {
 /// The token survives a busy host. `post_join_delay` is the time that all nodes have to start `dlm_controld`
 /// before startup fencing.
 pub fn script(nodes: usize) -> String {
-    let list: String = (1..=nodes)
-        .map(|id| {
-            format!(
-                "  node {{\n    name: {}\n    nodeid: {id}\n    ring0_addr: {}\n  }}\n",
-                name(id),
-                address(id)
-            )
-        })
-        .collect();
-    let two_node = u8::from(nodes == 2);
+    let totem =
+        "  transport: udpu\n  crypto_cipher: none\n  crypto_hash: none\n  token: 6000\n  consensus: 3000\n";
+    let list: Vec<_> = (1..=nodes).map(|id| (name(id), address(id))).collect();
+    let membership = corosync_conf(CLUSTER, totem, &list, &format!("  two_node: {}\n", u8::from(nodes == 2)));
     let agent = power_switch::agent();
     format!(
         "mkdir -p /etc/corosync /etc/dlm /etc/lockstep
 echo LOCKSTEP_LOG_TARGET=file >/etc/lockstep/log.conf
 cat >/etc/corosync/corosync.conf <<'END'
-totem {{
-  version: 2
-  cluster_name: {CLUSTER}
-  transport: udpu
-  crypto_cipher: none
-  crypto_hash: none
-  token: 6000
-  consensus: 3000
-}}
-nodelist {{
-{list}}}
-quorum {{
-  provider: corosync_votequorum
-  two_node: {two_node}
-}}
-system {{
+{membership}system {{
   move_to_root_cgroup: no
   state_dir: /run
 }}

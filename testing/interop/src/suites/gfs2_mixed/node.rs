@@ -9,14 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use fixtures::container::Container;
+use fixtures::subprocess::Finished;
 use parking_lot::Mutex;
 
 use super::configuration::{self, CLUSTER, FILE_SYSTEM};
 use super::transcript::Transcript;
-use crate::container::Container;
-use crate::lockstep;
 use crate::loop_device::LoopDevice;
-use crate::subprocess::Finished;
 use crate::uml::{Emulator, MAILBOX, Machine, Segment};
 
 /// The time limit for a script, and for anything else that a scenario waits for.
@@ -142,7 +141,7 @@ impl Node {
                 (Hardware::Machine(machine), KERNEL_SETUP.to_owned())
             }
             Implementation::Lockstep => {
-                let paths = [&lockstep::path(), &directory].map(|path| path.display().to_string());
+                let paths = [&fixtures::program(), &directory].map(|path| path.display().to_string());
                 let container = Container::start(CONTAINER_SETUP, &[&name, &paths[0], &paths[1]])?;
                 site.segment.plug_namespace(&veth(id), container.init())?;
                 // Both kinds have the same MAC address, so that neighbours need not learn a new one.
@@ -185,7 +184,7 @@ impl Node {
             Implementation::Kernel => "rm -f /usr/sbin/mount.gfs2".to_owned(),
             Implementation::Lockstep => format!(
                 "modprobe fuse; for name in lockstep mount.gfs2; do ln -sf {} /usr/sbin/$name; done",
-                lockstep::path().display()
+                fixtures::program().display()
             ),
         })?;
         self.record_switch(implementation);

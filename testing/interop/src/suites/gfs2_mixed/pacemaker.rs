@@ -3,10 +3,10 @@
 use std::fs;
 
 use anyhow::ensure;
+use fixtures::subprocess::{output, words};
 
 use super::cluster::OPTIONS;
 use super::node::{Node, TOP};
-use crate::subprocess::{output, words};
 
 /// The search path of systemd's services and of root's shell. `lockstep links` relies on its order.
 pub const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin";

@@ -3,7 +3,6 @@
 use anyhow::ensure;
 
 use super::node::Node;
-use crate::lockstep;
 
 /// The package's resource agents, with their paths below /usr/lib/lockstep.
 const AGENTS: [(&str, &str); 2] = [
@@ -34,7 +33,7 @@ pub fn install(node: &Node) -> anyhow::Result<()> {
     node.run(&format!(
         "modprobe fuse; ln -sf {} /usr/bin/lockstep\n\
          rm -rf /usr/lib/lockstep; mkdir /usr/lib/lockstep; cd /usr/lib/lockstep\n{PROGRAMS}\n{}",
-        lockstep::path().display(),
+        fixtures::program().display(),
         agents.concat()
     ))
     .map(drop)

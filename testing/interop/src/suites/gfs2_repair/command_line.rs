@@ -6,20 +6,19 @@ use std::process::Command;
 
 use anyhow::ensure;
 use block::Device;
+use fixtures::subprocess::output;
 use gfs2_format::SUPERBLOCK_OFFSET;
 use gfs2_images::{Disk, Recipe};
 use gfs2_reader::Reader;
 
 use super::Fsck;
-use crate::lockstep;
-use crate::subprocess::output;
 
 const FORMAT_OFFSET: u64 = SUPERBLOCK_OFFSET + 24;
 const BLOCK_SIZE_OFFSET: u64 = SUPERBLOCK_OFFSET + 36;
 
 pub fn compare(original: &Fsck) -> anyhow::Result<()> {
     let directory = tempfile::tempdir_in("/dev/shm")?;
-    let (path, ours) = (directory.path().join("image"), Fsck::of_lockstep(&lockstep::path()));
+    let (path, ours) = (directory.path().join("image"), Fsck::of_lockstep(&fixtures::program()));
     let image = Recipe { is_dirty: true, ..Recipe::PLAIN }.make()?;
     let clean = image.unmounted;
     let dirty = image.disk;
@@ -60,5 +59,6 @@ fn check_own_behavior(directory: &Path, damaged: &Disk) -> anyhow::Result<()> {
     damaged.save(&directory.join("image"))?;
     fs::copy(directory.join("image"), directory.join("before"))?;
     let mut script = Command::new("bash");
-    output(script.args(["-c", include_str!("own.sh")]).arg(lockstep::path()).current_dir(directory)).map(drop)
+    output(script.args(["-c", include_str!("own.sh")]).arg(fixtures::program()).current_dir(directory))
+        .map(drop)
 }

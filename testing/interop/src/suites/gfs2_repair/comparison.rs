@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use block::FileDevice;
+use fixtures::subprocess::output;
 use gfs2_images::{DISK_BYTES, Disk, GROUP_MIB, Image, Inventory, Recipe, Survivors, Targets};
 use xxhash_rust::xxh64::xxh64;
 
 use super::Fsck;
-use crate::subprocess::output;
+use crate::gfs2_fsck;
 use crate::uml::{Emulator, MAILBOX, Machine, Segment};
-use crate::{gfs2_fsck, lockstep};
 
 /// How many repaired images the kernel gets at once.
 const BATCH: usize = 25;
@@ -80,7 +80,7 @@ pub fn run(
     let mut comparison =
         Comparison { original, guest: &guest, image, targets, files, tally: Tally::default() };
     comparison.image.unmounted.save(&directory.path().join("image"))?;
-    let undamaged = Fsck::of_lockstep(&lockstep::path()).run("-n", &directory.path().join("image"))?;
+    let undamaged = Fsck::of_lockstep(&fixtures::program()).run("-n", &directory.path().join("image"))?;
     ensure!(undamaged.status == Some(0), "without damage: {undamaged:?}");
     let seeds = Vec::from_iter(seeds);
     let mut failures = Vec::new();
@@ -136,7 +136,7 @@ impl Comparison<'_> {
         let [ours, theirs] =
             [seed.to_string(), "image".to_owned()].map(|name| self.guest.shared_dir().join(name));
         disk.save(&ours)?;
-        let repair = Fsck::of_lockstep(&lockstep::path()).run("-y", &ours)?;
+        let repair = Fsck::of_lockstep(&fixtures::program()).run("-y", &ours)?;
         if repair.status == UNKNOWN_FORMAT && self.original.repair("-y", disk, &theirs)? == UNKNOWN_FORMAT {
             ensure!(Disk::load(&ours)?.has_content_of(disk), "a refusal has changed the disk");
             fs::remove_file(ours)?;

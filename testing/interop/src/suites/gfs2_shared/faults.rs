@@ -4,8 +4,9 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
+use fixtures::subprocess::output;
+
 use super::stage::Stage;
-use crate::subprocess::output;
 
 /// A fault or administrative action that a test injects while several servers run a workload on a shared
 /// GFS2.

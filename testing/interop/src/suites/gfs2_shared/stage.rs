@@ -5,12 +5,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use fixtures::subprocess::output;
+use fixtures::{TestLab, cluster};
 use history::{Event, Kind, Summary, check};
-use testing_lab::{TestLab, cluster};
 
 use super::faults::Fault;
 use crate::loop_device::LoopDevice;
-use crate::subprocess::output;
 
 const SERVERS: [(&str, &str); 16] = [
     ("a", "10.1.0.2"),

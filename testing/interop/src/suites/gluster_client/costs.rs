@@ -1,12 +1,13 @@
 //! Upper bounds on the work that an operation causes, so that no change adds to it unnoticed (docs/dev/costs.md).
 
 use anyhow::{Context, ensure};
-use testing_lab::has_parent_getattr;
+use fixtures::container_pool::Implementation::Lockstep;
+use fixtures::container_pool::Pool;
+use fixtures::has_parent_getattr;
 
 use super::pair;
 use crate::scenario::{Need, Scenario};
-use crate::suites::gluster_servers::Implementation::Lockstep;
-use crate::suites::gluster_servers::{GlusterContext, NEEDS, Pool};
+use crate::suites::gluster_servers::{GlusterContext, NEEDS};
 
 const NEEDS_STRACE: &[Need] = &[Need::All(NEEDS), Need::Program("strace")];
 

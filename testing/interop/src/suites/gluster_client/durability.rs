@@ -1,11 +1,12 @@
 //! Checks that flushed data is on the disks of both replicas, with upstream's client and ours.
 
 use anyhow::ensure;
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::container_pool::Pool;
 
 use super::pair;
 use crate::scenario::Scenario;
-use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
-use crate::suites::gluster_servers::{GlusterContext, Pool, scenario};
+use crate::suites::gluster_servers::{GlusterContext, scenario};
 
 pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("durable-with-the-original", false, |_| flushed_is_on_disk(GlusterFs, GlusterFs)),

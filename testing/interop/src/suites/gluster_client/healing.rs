@@ -9,11 +9,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::container_pool::Pool;
+use fixtures::subprocess;
 
-use super::super::gluster_servers::volume::Implementation::{self, GlusterFs, Lockstep};
-use super::super::gluster_servers::{GlusterContext, Pool, scenario};
+use super::super::gluster_servers::{GlusterContext, scenario};
 use crate::scenario::Scenario;
-use crate::{lockstep, subprocess};
 
 /// Which implementation (upstream's or ours) a test uses for the servers, and which for the client and
 /// healers.
@@ -67,7 +68,7 @@ fn compare(script: &str, combinations: &[Combination]) -> anyhow::Result<()> {
         let line = format!(
             "bash {} {} {servers:?} {client:?}",
             path("story.sh").display(),
-            lockstep::path().display()
+            fixtures::program().display()
         );
         let outcome =
             Pool::start(&[*servers])?.finish_within(0, &line, SCRIPT_TIMEOUT).context(label.clone())?;
@@ -101,7 +102,7 @@ fn reads_local_brick() -> anyhow::Result<()> {
     pool.run_at_client("for n in $(seq 20); do echo x > /mnt/v/$n; done; umount /mnt/v")?;
     for server in 0..2 {
         pool.run(server, &format!("for n in $(seq 20); do echo {server} > /srv/b0/$n; done"))?;
-        let mount = format!("{} mount.glusterfs localhost:/v /mnt/v", lockstep::path().display());
+        let mount = format!("{} mount.glusterfs localhost:/v /mnt/v", fixtures::program().display());
         let read = pool.run(server, &format!("mkdir /mnt/v; {mount} && cat /mnt/v/* | sort -u"))?;
         ensure!(read == format!("{server}\n"), "server {server} has read {read:?}");
     }

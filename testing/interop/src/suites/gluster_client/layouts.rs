@@ -1,9 +1,10 @@
 //! Compares the placement of directories and files with that of upstream's client and rebalance.
 
 use anyhow::ensure;
+use fixtures::container_pool::Implementation;
+use fixtures::container_pool::Pool;
 
-use super::super::gluster_servers::volume::Implementation;
-use super::super::gluster_servers::{GlusterContext, Pool, scenario};
+use super::super::gluster_servers::{GlusterContext, scenario};
 use super::pair;
 use super::rebalance::{Site, same};
 use crate::scenario::Scenario;

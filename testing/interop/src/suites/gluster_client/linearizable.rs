@@ -2,12 +2,13 @@
 //! linearizable.
 
 use anyhow::ensure;
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::container_pool::Pool;
 use history::{Event, check};
 
 use super::mounting::{logs, start_pool};
 use crate::scenario::Scenario;
-use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
-use crate::suites::gluster_servers::{GlusterContext, Pool, scenario};
+use crate::suites::gluster_servers::{GlusterContext, scenario};
 
 pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("linearizable-on-ours", false, |_| run(Lockstep, [DEFAULT; 4], None)),

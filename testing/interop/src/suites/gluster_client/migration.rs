@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use fixtures::container_pool::Implementation;
+use fixtures::container_pool::Pool;
 
-use super::super::gluster_servers::Pool;
-use super::super::gluster_servers::volume::Implementation;
 use super::pair;
 
 /// A Python program that keeps writing until the file named by its argument is removed.

@@ -1,12 +1,12 @@
 //! `mount.glusterfs` itself: its options, signals, and restarts of its daemon. The checks are Python functions in `mounting/`.
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::container_pool::Pool;
 
 use super::pair;
-use crate::lockstep;
 use crate::scenario::Scenario;
-use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
-use crate::suites::gluster_servers::{GlusterContext, Pool, scenario};
+use crate::suites::gluster_servers::{GlusterContext, scenario};
 
 pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("calls-within-budget", true, |_| check(Lockstep, "call_budget")),
@@ -123,7 +123,7 @@ fn start_volume(servers: &[Implementation], geometry: &str, bricks: usize) -> an
         mount -t overlay -o lowerdir=/sbin,upperdir=/run/sbin/upper,workdir=/run/sbin/work sbin /sbin
         ln -sf {} /sbin/mount.glusterfs
         cat > /run/checks.py <<'END'\n{CHECKS}\nEND",
-        lockstep::path().display()
+        fixtures::program().display()
     ))?;
     Ok(pool)
 }

@@ -1,9 +1,10 @@
 //! Tests our rebalance and `remove-brick` on a pool of our servers. Upstream's client verifies the result.
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation;
+use fixtures::container_pool::Pool;
 
-use super::super::gluster_servers::volume::Implementation;
-use super::super::gluster_servers::{GlusterContext, Pool, scenario};
+use super::super::gluster_servers::{GlusterContext, scenario};
 use super::pair;
 use crate::scenario::Scenario;
 

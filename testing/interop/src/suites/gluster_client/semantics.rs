@@ -1,9 +1,10 @@
 //! What programs may rely on with each kind of volume: during outages, at boot, under quota, and as ordinary users. The
 //! checks are Python functions in `semantics/`, which run on one server that has all bricks and mounts.
 
+use fixtures::container_pool::Implementation::{GlusterFs, Lockstep};
+
 use super::sharding::run_on_one_server;
 use crate::scenario::{Need, Scenario};
-use crate::suites::gluster_servers::Implementation::{GlusterFs, Lockstep};
 use crate::suites::gluster_servers::{GlusterContext, cases};
 
 const NEEDS: &[Need] = &[Need::All(cases::NEEDS)];

@@ -1,13 +1,13 @@
 //! Tests volfiles and mount options found in real deployments, compared with upstream's client.
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::container_pool::Pool;
 
 use super::mounting::{call, logs, start_pool};
 use super::pair;
-use crate::lockstep;
 use crate::scenario::Scenario;
-use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
-use crate::suites::gluster_servers::{GlusterContext, Pool, scenario};
+use crate::suites::gluster_servers::{GlusterContext, scenario};
 
 pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
     scenario("volfile-unservable", true, |_| unservable()),
@@ -40,7 +40,7 @@ fn kill_brick(pool: &Pool, path: &str) -> anyhow::Result<()> {
 /// again.
 fn unservable() -> anyhow::Result<()> {
     let pool = start_pool(&[GlusterFs; 2])?;
-    let lockstep = lockstep::path();
+    let lockstep = fixtures::program();
     pool.run_at_client(&format!("ln -s {} /run/bin/lockstep", lockstep.display()))?;
     std::thread::scope(|scope| {
         let checks = scope.spawn(|| call(&pool, "unservable_volfile"));
@@ -60,7 +60,7 @@ fn unservable() -> anyhow::Result<()> {
 /// `readdir-ahead`, `nl-cache` and `features.uss`.
 fn tuning() -> anyhow::Result<()> {
     let pool = start_pool(&[GlusterFs; 2])?;
-    pool.run_at_client(&format!("ln -s {} /run/bin/lockstep", lockstep::path().display()))?;
+    pool.run_at_client(&format!("ln -s {} /run/bin/lockstep", fixtures::program().display()))?;
     for option in
         ["performance.readdir-ahead", "performance.parallel-readdir", "performance.nl-cache", "features.uss"]
     {
@@ -94,7 +94,7 @@ fn old_op_version() -> anyhow::Result<()> {
     let marks = pool.run(0, "getfattr --absolute-names -d -m trusted.afr -e hex /srv/b/f")?;
     ensure!(marks.contains("trusted.afr.v-client-0=0x0000000") && !marks.contains("afr.="), "{marks}");
     gluster(&pool, "start v force")?;
-    let lockstep = lockstep::path();
+    let lockstep = fixtures::program();
     let volfile = "/run/shd.vol";
     pool.run(0, &format!("sed '/self-heal-daemon off/d' /var/lib/glusterd/vols/v/v-shd.vol > {volfile}"))?;
     pool.wait_for(
@@ -150,7 +150,7 @@ fn same_figures(pool: &Pool, figures: &str, path: &str) -> anyhow::Result<u64> {
 }
 
 fn mount_both(pool: &Pool, source: &str) -> anyhow::Result<()> {
-    let ours = lockstep::path();
+    let ours = fixtures::program();
     let source = format!("gluster-00-servers:/{source}");
     let line = format!(
         "for at in /mnt/v /mnt/real; do if mountpoint -q $at; then umount $at; fi; mkdir -p $at; done
@@ -241,7 +241,7 @@ fn ipv6(servers: Implementation) -> anyhow::Result<()> {
     gluster(&pool, &format!("create v {}:/srv/a force", if needs_name { "six" } else { "fd00::1" }))?;
     gluster(&pool, "start v")?;
     pool.run_at_client("ip addr add fd00::100/64 dev eth2 nodad; mkdir /mnt/v")?;
-    let ours = format!("{} mount.glusterfs", lockstep::path().display());
+    let ours = format!("{} mount.glusterfs", fixtures::program().display());
     let family = "xlator-option=transport.address-family=inet6";
     for (source, options, is_original_too) in [
         ("fd00::1", family.to_owned(), true),

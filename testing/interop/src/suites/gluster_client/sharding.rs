@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::container_pool::Pool;
 
 use super::ours;
-use crate::lockstep;
 use crate::scenario::{Need, Scenario};
-use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
+use crate::suites::gluster_servers::GlusterContext;
 use crate::suites::gluster_servers::cases::{self, Volumes};
 use crate::suites::gluster_servers::volume::{Setup, Volume};
-use crate::suites::gluster_servers::{GlusterContext, Pool};
 
 const NEEDS: &[Need] = &[Need::All(cases::NEEDS), Need::Program("qemu-img"), Need::Program("qemu-io")];
 
@@ -63,7 +63,7 @@ pub fn run_on_one_server(checks: &str, servers: Implementation, name: &str) -> a
     let script = tempfile::NamedTempFile::new()?;
     std::fs::write(script.path(), checks)?;
     let script = script.path().display();
-    let lockstep = lockstep::path();
+    let lockstep = fixtures::program();
     let line = format!("python3 -u {script} {name} {} {servers:?}", lockstep.display());
     let pool = Pool::start(&[servers])?;
     let outcome = pool.finish_within(0, &line, TIMEOUT)?;

@@ -1,11 +1,11 @@
 //! Runs third-party test suites and everyday programs on a distributed-replicated volume.
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
 
 use super::mounting::{logs, start_pool};
 use crate::scenario::Scenario;
 use crate::suites::gluster_servers::GlusterContext;
-use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
 use crate::suites::gluster_servers::cases::NEEDS;
 
 macro_rules! workloads {

@@ -1,11 +1,10 @@
 //! Bitrot detection: signatures across a takeover and a hand-back, and the repair of damaged copies.
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::container_pool::Pool;
 
-use super::pool::Pool;
-use super::volume::Implementation::{self, GlusterFs, Lockstep};
 use super::{GlusterContext, scenario};
-use crate::lockstep;
 use crate::scenario::Scenario;
 
 pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
@@ -144,7 +143,7 @@ fn no_good_copy() -> anyhow::Result<()> {
     let read = pool.run_at_client("cd /mnt/v; ! cat small 2>&1 && ls -l >/dev/null")?;
     ensure!(read == "cat: small: Input/output error\n", "{read}");
     (0..2).try_for_each(|brick| scrub_finds(&pool, brick, &["medium", "small"]))?;
-    let status = format!("{} status", lockstep::path().display());
+    let status = format!("{} status", fixtures::program().display());
     pool.wait_for(0, &format!("{status} | grep 'b1 has 2 damaged files' | grep /small | grep -q /medium"))?;
     pool.run(0, "gluster volume heal v full; sleep 3; grep -q 'CORRUPTION DETECTED: Object /small' /var/log/glusterfs/scrub.log")?;
     ensure!(copies()? == before, "self-heal has changed a copy");

@@ -10,11 +10,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use fixtures::container_pool::Implementation;
+use fixtures::subprocess;
 
 use super::GlusterContext;
-use super::volume::{Implementation, Setup, Volume};
+use super::volume::{Setup, Volume};
 use crate::scenario::{Need, Scenario};
-use crate::subprocess;
 
 /// The programs that the shell test cases need.
 pub const NEEDS: &[Need] = &[

@@ -12,13 +12,13 @@ use std::fmt::Write;
 use std::sync::LazyLock;
 
 use anyhow::{bail, ensure};
+use fixtures::container_pool::Implementation;
+use fixtures::container_pool::Pool;
+use fixtures::subprocess::Finished;
 use regex::{Captures, Regex};
 
-use super::pool::Pool;
-use super::volume::Implementation;
 use super::{GlusterContext, NEEDS, version};
 use crate::scenario::{Need, Scenario};
-use crate::subprocess::Finished;
 
 /// The number of servers in each of the two compared test pools. Most scenarios leave the last server
 /// unprobed.

@@ -9,12 +9,11 @@ mod stamps;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::subprocess::{output, words};
 
-use super::volume::Implementation::{self, GlusterFs, Lockstep};
 use super::{GlusterContext, NEEDS};
-use crate::lockstep;
 use crate::scenario::{Need, Scenario};
-use crate::subprocess::{output, words};
 use sites::Sites;
 
 const fn scenario(
@@ -158,7 +157,7 @@ fn through_faults(geometry: &str, options: &[&str]) -> anyhow::Result<()> {
         };
         link("down")?;
         pool.run(0, "sleep 10")?;
-        let status = format!("{} status | grep -q 'is [0-9]* s behind'", lockstep::path().display());
+        let status = format!("{} status | grep -q 'is [0-9]* s behind'", fixtures::program().display());
         pool.wait_for(
             0,
             &format!("for n in 0 1 2; do ssh gluster-0$n-servers \"{status}\" && exit; done; exit 1"),

@@ -5,12 +5,11 @@ use std::fs::File;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use testing_lab::tutorial::{Row, parts};
+use fixtures::subprocess::output;
+use fixtures::tutorial::{Row, parts};
 
 use super::shell;
 use crate::drbd_node::DrbdNode;
-use crate::lockstep;
-use crate::subprocess::output;
 use crate::tutorial::Host;
 use crate::uml::{Node, Segment};
 
@@ -54,7 +53,7 @@ pub fn run(segment: &Segment) -> anyhow::Result<()> {
     for line in tutorial_commands() {
         node.run(&line)?;
     }
-    let lockstep = lockstep::path();
+    let lockstep = fixtures::program();
     let address = seat.address();
     let gluster = format!("{} gluster --mode=script volume", lockstep.display());
     node.run(&format!(

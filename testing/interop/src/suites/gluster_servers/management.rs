@@ -1,9 +1,8 @@
 //! Tests what `glusterd` enforces for a pool: server quorum, the server's groups, and enough fragments.
 
 use anyhow::ensure;
-
-use super::pool::Pool;
-use super::volume::Implementation;
+use fixtures::container_pool::Implementation;
+use fixtures::container_pool::Pool;
 
 const VOLUME: &str = "gluster --mode=script volume";
 
@@ -63,7 +62,7 @@ pub fn needed_fragments_stay() -> anyhow::Result<()> {
     ensure!(pool.run_at_client("md5sum < /mnt/v/d/f")? == sum, "the file has changed");
 
     let is_unavailable =
-        format!("{} status --json | grep -q volume-unavailable", crate::lockstep::path().display());
+        format!("{} status --json | grep -q volume-unavailable", fixtures::program().display());
     pool.run(1, KILL_BRICK)?;
     pool.run(1, &format!("! {is_unavailable}"))?;
     pool.run(2, KILL_BRICK)?;

@@ -4,10 +4,11 @@
 use std::fs;
 
 use anyhow::ensure;
+use fixtures::container_pool::Implementation;
+use fixtures::container_pool::Pool;
 
 use super::cases::transcript;
-use super::pool::Pool;
-use super::volume::{Implementation, Setup, Volume};
+use super::volume::{Setup, Volume};
 use super::{GlusterContext, NEEDS, shell};
 use crate::scenario::{Need, Scenario};
 

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::ensure;
+use fixtures::subprocess::output;
 use rustix::fs::{FlockOperation, XattrFlags};
 
 use super::shell;
-use crate::subprocess::output;
 
 /// An unprivileged uid and gid.
 const USER: u32 = 1000;

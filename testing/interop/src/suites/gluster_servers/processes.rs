@@ -1,9 +1,8 @@
 //! The processes that `glusterd` runs: shared brick processes, the self-heal daemon and hook scripts.
 
 use anyhow::ensure;
-
-use super::pool::Pool;
-use super::volume::Implementation;
+use fixtures::container_pool::Implementation;
+use fixtures::container_pool::Pool;
 
 /// Defines `volume`, a short form of the command, and `pids`, which lists the processes of a volume's running bricks.
 const FUNCTIONS: &str = r#"set -e
@@ -163,7 +162,7 @@ pub fn brick_without_glusterd() -> anyhow::Result<()> {
     let pool = Pool::start(&[Implementation::Lockstep])?;
     run(&pool, "volume create v $host:/srv/a")?;
     pool.stop_glusterd(0)?;
-    let client = format!("{} glusterfs", crate::lockstep::path().display());
+    let client = format!("{} glusterfs", fixtures::program().display());
     let lines = format!(
         "cd /var/lib/glusterd/vols/v; mkdir /mnt/all /mnt/part
         {client} --entry-timeout=0 --xlator-option v-server.transport.socket.listen-port=24007 -f v.$host.*.vol

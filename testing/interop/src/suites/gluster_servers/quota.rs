@@ -1,9 +1,9 @@
 //! Directory quota across a takeover and a hand-back, and as Lockstep's client meets it.
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::container_pool::Pool;
 
-use super::pool::Pool;
-use super::volume::Implementation::{self, GlusterFs, Lockstep};
 use super::{GlusterContext, scenario};
 use crate::scenario::Scenario;
 

@@ -4,11 +4,10 @@ mod lvm;
 mod restores;
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::container_pool::Pool;
 
-use super::pool::Pool;
-use super::volume::Implementation::{self, GlusterFs, Lockstep};
 use super::{GlusterContext, LOGICAL_VOLUMES, scenario};
-use crate::lockstep;
 use crate::scenario::Scenario;
 
 pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
@@ -275,7 +274,7 @@ fn on_schedule() -> anyhow::Result<()> {
     snapshot(&pool, 0, "config auto-delete enable")?;
     pool.wait_for(
         0,
-        &format!("{} status | grep -q 'has not produced a snapshot'", lockstep::path().display()),
+        &format!("{} status | grep -q 'has not produced a snapshot'", fixtures::program().display()),
     )?;
     pool.run(0, "gluster snapshot info manual; grep 'would remove the snapshot manual' /var/log/glusterfs/glusterd.log")?;
     pool.run(2, "pkill -f 'glusterfs[d] '")?;

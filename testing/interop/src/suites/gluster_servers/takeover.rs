@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation;
+use fixtures::container_pool::Pool;
 
-use super::pool::Pool;
-use super::volume::Implementation;
 use super::{shell, write_lines};
 
 /// The number of test servers: four, with two replicas of each file, as in docs/dev/tutorial.md.
@@ -199,7 +199,7 @@ pub fn pending_heals() -> anyhow::Result<()> {
     pool.start_glusterd(0, Implementation::Lockstep)?;
     pool.run(0, "gluster adopt")?;
     let is_reported =
-        format!("{} status | grep 'files to be healed from .*/srv/a'", crate::lockstep::path().display());
+        format!("{} status | grep 'files to be healed from .*/srv/a'", fixtures::program().display());
     pool.wait_for(0, &is_reported)?;
     pool.run(0, "gluster volume heal v enable")?;
     pool.wait_for(0, &format!("gluster volume heal v && ! {is_reported}")).map(drop)

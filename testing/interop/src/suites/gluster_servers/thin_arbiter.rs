@@ -1,11 +1,10 @@
 //! Two replicas with GlusterFS's thin arbiter, used by both clients at once.
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::container_pool::Pool;
 
-use super::pool::Pool;
-use super::volume::Implementation::{self, GlusterFs, Lockstep};
 use super::{GlusterContext, scenario};
-use crate::lockstep;
 use crate::scenario::Scenario;
 
 pub const SCENARIOS: &[Scenario<GlusterContext>] = &[
@@ -39,7 +38,7 @@ fn start(servers: Implementation) -> anyhow::Result<Pool> {
         ),
     )?;
     pool.mount("v", GlusterFs)?;
-    let program = lockstep::path();
+    let program = fixtures::program();
     pool.run_at_client(&format!(
         "mkdir /mnt/ours; {} mount.glusterfs gluster-00-servers:/v /mnt/ours",
         program.display()

@@ -1,9 +1,8 @@
 //! The trash directory across a takeover and a hand-back.
 
 use anyhow::ensure;
-
-use super::pool::Pool;
-use super::volume::Implementation::{GlusterFs, Lockstep};
+use fixtures::container_pool::Implementation::{GlusterFs, Lockstep};
+use fixtures::container_pool::Pool;
 
 const BRICKS: [&str; 2] = ["gluster-00-servers:/srv/b", "gluster-01-servers:/srv/b"];
 

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use fixtures::subprocess::output;
 
-use crate::subprocess::output;
 use crate::uml::Segment;
 
 /// Lays the programs and libraries that `dpkg -x` has unpacked into `packages` over /usr, read-only. The

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use fixtures::container_pool::Implementation;
+use fixtures::subprocess::output;
 use tempfile::TempDir;
 
 use super::shell;
 use crate::lockstep;
-use crate::subprocess::output;
 
 const VOLUME_ID: &str = "d17bae8d-561f-42aa-97f2-219796e5cbde";
 
@@ -24,16 +25,6 @@ static NEXT_PORT: AtomicU16 = AtomicU16::new(25_000);
 
 /// How long a process may take to start or exit on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Which implementation serves a brick, mounts the volume or heals it.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub enum Implementation {
-    /// The `lockstep` executable under test.
-    Lockstep,
-    /// The GlusterFS that Debian packages.
-    #[default]
-    GlusterFs,
-}
 
 /// The file system of a brick's disk.
 #[derive(Clone, Copy, Debug, Default)]

@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
+use fixtures::container::Container;
+use fixtures::subprocess;
 
 use super::tap::Outcome;
-use crate::container::Container;
-use crate::lockstep;
-use crate::subprocess::{self};
 
 /// The time limit of a script.
 const TIMEOUT: Duration = Duration::from_secs(400);
@@ -80,7 +79,7 @@ impl Runner {
         let text = |path: &Path| path.display().to_string();
         let server = Container::start(
             include_str!("stage.sh"),
-            &[&text(&self.source), &text(&logs), &text(&lockstep::path()), replaced.word()],
+            &[&text(&self.source), &text(&logs), &text(&fixtures::program()), replaced.word()],
         )?;
         // The output goes to a file, because a daemon that outlives the script would keep a pipe open.
         // A script that reads EXIT_EARLY itself takes it as a request to skip its last checks.

@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use fixtures::container_pool::Implementation::{GlusterFs, Lockstep};
 use rustix::io::Errno;
 use rustix::net::sockopt::{self, Timeout};
 use rustix::net::{AddressFamily, RecvFlags, SocketType, eth};
 
 use super::site::{Host, Site, Trust};
-use crate::suites::gluster_servers::Implementation::{GlusterFs, Lockstep};
 
 /// The line that is written to the volume.
 const PLANTED: &str = "a-line-that-only-the-volume-has";

@@ -2,10 +2,10 @@
 
 use anyhow::ensure;
 use certificates::{CURRENT, EXPIRED, FUTURE, Identity};
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::subprocess::Finished;
 
 use super::site::{Host, Site, Trust};
-use crate::subprocess::Finished;
-use crate::suites::gluster_servers::Implementation::{self, GlusterFs, Lockstep};
 
 const SERVER: Host = Host::Server(0);
 

@@ -6,11 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use certificates::{AUTHORITY, CURRENT, Identity, RSA, concatenate};
+use fixtures::container_pool::{Implementation, Pool};
+use fixtures::subprocess::{Finished, output};
 use tempfile::TempDir;
-
-use crate::lockstep;
-use crate::subprocess::{Finished, output};
-use crate::suites::gluster_servers::{Implementation, Pool};
 
 /// The bricks of the volume `v`, of which a pool with one server has the first.
 pub const BRICKS: [&str; 2] = ["gluster-00-servers:/srv/brick", "gluster-01-servers:/srv/brick"];
@@ -172,7 +170,7 @@ impl Site {
     }
 
     fn status_command() -> String {
-        format!("{} status --json", lockstep::path().display())
+        format!("{} status --json", fixtures::program().display())
     }
 
     pub fn status(&self, host: Host) -> anyhow::Result<String> {
@@ -240,7 +238,7 @@ impl Site {
     pub fn mount_script(client: Implementation, options: &str) -> String {
         let (program, directory) = match client {
             Implementation::Lockstep => {
-                (format!("{} mount.glusterfs", lockstep::path().display()), "/mnt/lockstep")
+                (format!("{} mount.glusterfs", fixtures::program().display()), "/mnt/lockstep")
             }
             Implementation::GlusterFs => ("mount -t glusterfs".to_owned(), "/mnt/glusterfs"),
         };

@@ -3,6 +3,7 @@
 //! alpha and bravo run the service as the group `service`, with the distribution's agents. charlie is the witness and the client.
 
 use anyhow::ensure;
+use fixtures::cluster::corosync_conf;
 
 use super::bed::{Stage, Start};
 use super::guest::Guest;
@@ -14,31 +15,9 @@ use super::{manual, mirror};
 
 /// corosync.conf for alpha and bravo, with these lines in its `quorum` section.
 pub fn cluster_configuration(quorum: &str) -> String {
-    format!(
-        "cat > /etc/corosync/corosync.conf << END
-totem {{
-    version: 2
-    cluster_name: site
-    token: 10000
-}}
-nodelist {{
-    node {{
-        name: alpha
-        nodeid: 1
-        ring0_addr: 10.0.0.2
-    }}
-    node {{
-        name: bravo
-        nodeid: 2
-        ring0_addr: 10.0.0.3
-    }}
-}}
-quorum {{
-    provider: corosync_votequorum
-{quorum}
-}}
-END"
-    )
+    let nodes = [("alpha", "10.0.0.2"), ("bravo", "10.0.0.3")];
+    let file = corosync_conf("site", "  token: 10000\n", &nodes, &format!("{quorum}\n"));
+    format!("cat > /etc/corosync/corosync.conf << END\n{file}END")
 }
 
 static CLUSTER: Stage = Stage {
@@ -124,7 +103,9 @@ const PSQL: &str =
 pub const DATABASE_STACK: Stack = Stack {
     load: Load::of_file("load", "/records"),
     verify: |load, site| {
-        load.verify_by(site, site.guest(Name::Charlie), &format!("{PSQL} -c 'select count(*) from records'"))
+        load.verify_by(site, site.guest(Name::Charlie), |_| {
+            format!("{PSQL} -c 'select count(*) from records'")
+        })
     },
 };
 
@@ -157,7 +138,7 @@ primitive db ocf:heartbeat:pgsql params pgctl={programs}/pg_ctl psql={programs}/
         client.run(&format!(
             r#"{PSQL} -c 'create table records (number int primary key)'
             cat > /root/load << 'END'
-while sleep 2; do {PSQL} <<< "insert into records select count(*) from records returning 'ok /records ' || number \\watch 1"; done
+while sleep 2; do {PSQL} <<< "insert into records select count(*) + 1 from records returning 'synced /records ' || number \\watch 1"; done
 END"#
         ))?;
         DATABASE_STACK.load.install(client, Some("/bin/bash /root/load"))?;
@@ -168,7 +149,7 @@ END"#
 
 /// The load writes into the virtual machine's logical volume. An operating system under two emulators would be too slow for that.
 pub const MACHINE_STACK: Stack = Stack {
-    load: Load { unit: "load", path: "/dev/drbd0", offset: 8 << 20 },
+    load: Load { unit: "load", path: "/dev/drbd0", first_block: 2048 },
     verify: |load, site| {
         load.verify(site, active(site)?)?;
         site.pair().into_iter().filter(|guest| guest.is_on()).try_for_each(|guest| {

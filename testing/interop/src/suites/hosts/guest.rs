@@ -8,11 +8,11 @@ use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
+use fixtures::subprocess::{self, Finished};
 
 use super::image;
 use super::machine::{Machine, Name};
 use super::patience::{LIMIT, until};
-use crate::subprocess::{self, Finished};
 
 /// The options of `ssh` for a guest. The private network has no other hosts, and the guests share their host keys.
 pub const SSH_OPTIONS: &str = "-F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null \

@@ -6,9 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
+use fixtures::subprocess;
 use xxhash_rust::xxh64::xxh64;
 
-use crate::{qemu, subprocess};
+use crate::qemu;
 
 const SCRIPT: &str = include_str!("image.sh");
 const BUILD_TIME_MAX: Duration = Duration::from_secs(3600);

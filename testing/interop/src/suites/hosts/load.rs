@@ -1,20 +1,14 @@
 //! Checked loads. A load writes numbered records, and reports each acknowledged one on the guest's second serial line,
 //! so that the report outlives the guest.
 
-use std::collections::BTreeSet;
-
-use anyhow::{Context, ensure};
+use anyhow::ensure;
+use checked_writer::Reports;
 
 use super::guest::Guest;
 use super::patience::until;
 use super::site::Site;
 
-const PROGRAM_PATH: &str = "/usr/local/lib/load.py";
-
-/// The script that puts the program on a guest.
-fn program() -> String {
-    format!("cat > {PROGRAM_PATH} << 'END'\n{}END", include_str!("load.py"))
-}
+const PROGRAM: &str = "/usr/local/bin/checked-writer";
 
 /// The records that show progress. One alone may have been acknowledged before the event.
 const PROGRESS: usize = 3;
@@ -25,23 +19,24 @@ pub struct Load {
     pub unit: &'static str,
     /// The file or device that it writes, which also names it in reports.
     pub path: &'static str,
-    pub offset: u64,
+    /// On a device, the block of the first record.
+    pub first_block: u64,
 }
 
 impl Load {
     pub const fn of_file(unit: &'static str, path: &'static str) -> Self {
-        Self { unit, path, offset: 0 }
+        Self { unit, path, first_block: 0 }
     }
 
     /// Writes the unit, whose command is `command` or else the writer of files and devices.
     pub fn install(self, guest: &Guest, command: Option<&str>) -> anyhow::Result<()> {
-        let Self { unit, path, offset } = self;
-        let writer = format!("/usr/bin/python3 -S {PROGRAM_PATH} write {path} {offset}");
-        let program = program();
+        let Self { unit, path, first_block } = self;
+        let writer =
+            format!("{PROGRAM} records {path} --files --first-block {first_block} --pause-ms 1000 --yields");
         let command = command.unwrap_or(&writer);
+        give_program(guest)?;
         guest.run(&format!(
-            "{program}
-cat > /etc/systemd/system/{unit}.service << 'END'
+            "cat > /etc/systemd/system/{unit}.service << 'END'
 [Unit]
 RequiresMountsFor={path}
 [Service]
@@ -68,9 +63,9 @@ END"
 
     /// Waits for new records. Fails at once if the load has had an error, or has found an acknowledged record missing.
     pub fn progresses(self, site: &Site) -> anyhow::Result<()> {
-        let before = self.reports(site)?.acknowledged.len();
+        let before = self.reports(site)?.syncs();
         until(&format!("the load on {} to progress", self.path), || match self.reports(site) {
-            Ok(reports) if reports.acknowledged.len() < before + PROGRESS => {
+            Ok(reports) if reports.syncs() < before + PROGRESS => {
                 anyhow::bail!("it has {before} records")
             }
             result => Ok(result.map(drop)),
@@ -79,21 +74,27 @@ END"
 
     /// Checks that the load goes on, and that `reader` finds every acknowledged record.
     pub fn verify(self, site: &Site, reader: &Guest) -> anyhow::Result<()> {
-        self.verify_by(
-            site,
-            reader,
-            &format!("{}\npython3 -S {PROGRAM_PATH} count {} {}", program(), self.path, self.offset),
-        )
+        let Self { path, first_block, .. } = self;
+        give_program(reader)?;
+        self.verify_by(site, reader, |last| {
+            format!("{PROGRAM} count {path} --files --first-block {first_block} --last {last}")
+        })
     }
 
-    /// The same, with a script that prints how many records there are without a gap.
-    pub fn verify_by(self, site: &Site, reader: &Guest, script: &str) -> anyhow::Result<()> {
+    /// The same, with a script that prints how many records there are without a gap. It may stop counting at the
+    /// record for which it is made.
+    pub fn verify_by(
+        self,
+        site: &Site,
+        reader: &Guest,
+        script: impl Fn(u64) -> String,
+    ) -> anyhow::Result<()> {
         self.progresses(site)?;
-        let last = self.reports(site)?.acknowledged.pop_last().context("no record")?;
-        let count: u64 = reader.run(&format!("export ENOUGH={}\n{script}", last + 1))?.parse()?;
+        let last = self.reports(site)?.last_synced();
+        let count: u64 = reader.run(&script(last))?.parse()?;
         ensure!(
-            count > last,
-            "{} lacks record {count} of {}; {last} was acknowledged",
+            count >= last,
+            "{} has {count} records of {}; {last} were synced",
             reader.name().text(),
             self.path
         );
@@ -101,34 +102,11 @@ END"
     }
 }
 
-struct Reports {
-    acknowledged: BTreeSet<u64>,
-}
-
-impl Reports {
-    /// A load continues at the first record that is missing, so a number that is acknowledged twice was lost once.
-    fn parse(text: &str, path: &str) -> anyhow::Result<Self> {
-        let pattern = regex::Regex::new(&format!(r"(ok|error) {} ([^\r\n]*)\r?\n", regex::escape(path)))?;
-        let mut acknowledged = BTreeSet::new();
-        for (_, [outcome, detail]) in pattern.captures_iter(text).map(|captures| captures.extract()) {
-            ensure!(outcome == "ok", "the load on {path} has failed: {detail}");
-            // A power cut can end a line early.
-            let Ok(number) = detail.parse() else { continue };
-            ensure!(acknowledged.insert(number), "record {number} of {path} was acknowledged, and then lost");
-        }
-        Ok(Self { acknowledged })
+/// Copies the writer to a guest that lacks it. A copy that is running cannot be overwritten.
+fn give_program(guest: &Guest) -> anyhow::Result<()> {
+    if guest.attempt(&format!("test -x {PROGRAM}"))?.status != Some(0) {
+        guest.give(&fixtures::writer::program(), PROGRAM)?;
+        guest.run(&format!("chmod +x {PROGRAM}; sync -f {PROGRAM}"))?;
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Reports;
-
-    #[test]
-    fn a_lost_record_and_an_error_fail_the_load() {
-        let count = |text: &str| Reports::parse(text, "/a").map(|reports| reports.acknowledged.len()).ok();
-        assert_eq!(count("ok /a 0\r\nok /b 0\r\nerror /b EIO\r\nok /a 1\r\nok /a 1"), Some(2));
-        assert_eq!(count("ok /a 0\r\nok /a 1\r\nok /a 1\r\n"), None);
-        assert_eq!(count("ok /a 0\r\nerror /a EIO\r\n"), None);
-    }
+    Ok(())
 }

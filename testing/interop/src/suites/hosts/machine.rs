@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::Context;
+use fixtures::subprocess::{output, words};
 use tempfile::TempDir;
 
 use super::monitor::Monitor;
 use super::platform::Platform;
-use crate::subprocess::{output, words};
 
 /// A guest's name. It decides the addresses, which are those of the quick starts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

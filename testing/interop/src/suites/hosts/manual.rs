@@ -6,13 +6,13 @@
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use fixtures::subprocess;
 
 use super::bed::{Stage, Start};
 use super::machine::Name;
 use super::patience::LIMIT;
 use super::power_switch;
 use super::site::Site;
-use crate::subprocess;
 
 const FAILOVER_PAGE: &str = include_str!("../../../../../docs/quick-failover.md");
 const GFS2_PAGE: &str = include_str!("../../../../../docs/quick-gfs2.md");

@@ -1,23 +1,14 @@
 //! Builds DRBD resources between alpha and bravo.
 
+use fixtures::mirror;
+
 use super::machine::Name;
 use super::site::Site;
 
 /// The script that writes the configuration of resource `rMINOR`, with further sections in `options`.
 pub fn configuration(minor: u8, disk: &str, options: &str) -> String {
-    let port = 7788 + u16::from(minor);
-    format!(
-        "cat > /etc/drbd.d/r{minor}.res << END
-resource r{minor} {{
-    device /dev/drbd{minor};
-    disk {disk};
-    meta-disk internal;
-    {options}
-    on alpha {{ address 10.0.0.2:{port}; }}
-    on bravo {{ address 10.0.0.3:{port}; }}
-}}
-END"
-    )
+    let resource = mirror::resource(minor, disk, [("alpha", "10.0.0.2"), ("bravo", "10.0.0.3")], options);
+    format!("cat > /etc/drbd.d/r{minor}.res << END\n{resource}END")
 }
 
 /// Creates the resource on blank disks, and promotes alpha.

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
+use fixtures::subprocess;
 
 use super::bed::{Stage, Start};
 use super::guest::{Guest, SSH_OPTIONS};
@@ -12,7 +13,6 @@ use super::image;
 use super::load::Load;
 use super::machine::Name;
 use super::site::Site;
-use crate::subprocess;
 
 const PLAYBOOK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ansible/site.yml");
 const PLAYBOOK_TIME_MAX: Duration = Duration::from_secs(3600);

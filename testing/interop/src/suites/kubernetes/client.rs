@@ -7,6 +7,7 @@ use std::process::{Child, Stdio};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use fixtures::Server;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::{Request, Response};
@@ -17,8 +18,6 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::client::Grpc;
 use tonic_prost::ProstCodec;
-
-use crate::site::Server;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 

@@ -3,12 +3,12 @@
 use std::cell::Cell;
 use std::path::PathBuf;
 
+use fixtures::{Init, Server, Site};
 use image_archive::REPOSITORY;
 use tempfile::TempDir;
 
 use super::programs;
 use crate::qemu;
-use crate::site::{Init, Server, Site};
 
 pub const NODES: [&str; 2] = ["node0", "node1"];
 pub const POOL: [&str; 3] = ["alpha", "bravo", "charlie"];

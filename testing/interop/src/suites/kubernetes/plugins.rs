@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fixtures::{Init, Server, Site};
 use gluster_csi::messages::{
     CapacityRange, CreateSnapshotRequest, CreateSnapshotResponse, CreateVolumeRequest, CreateVolumeResponse,
     DeleteVolumeRequest, Empty, Enumerated, ExpandRequest, ExpandResponse, Map, MountVolume, PublishRequest,
@@ -10,7 +11,6 @@ use gluster_csi::messages::{
 use tonic::Status;
 
 use super::client::Client;
-use crate::site::{Init, Server, Site};
 
 pub const MIB: i64 = 1 << 20;
 

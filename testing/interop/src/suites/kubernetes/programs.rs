@@ -6,9 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
+use fixtures::subprocess;
 use image_archive::{Image, REPOSITORY};
 
-use crate::{lockstep, qemu, subprocess};
+use crate::qemu;
 
 const INSTALL_SCRIPT: &str = include_str!("files/install.sh");
 const INSTALL_TIME_MAX: Duration = Duration::from_secs(1200);
@@ -50,13 +51,13 @@ pub fn write_images(directory: &Path, programs: &Path, sidecars: &[PathBuf]) -> 
     }
     tools.add_program(Path::new("/usr/bin/flock"), "flock")?;
     write(&tools, "localhost/busybox", "1")?;
-    let mut driver = Image::of_program(&lockstep::path(), "lockstep", &["csi"])?;
+    let mut driver = Image::of_program(&fixtures::program(), "lockstep", &["csi"])?;
     write(&driver, REPOSITORY, VERSION)?;
     for tag in ["next", "last"] {
         driver.files().add_file(
             "/usr/bin/lockstep",
             0o755,
-            [fs::read(lockstep::path())?, tag.into()].concat(),
+            [fs::read(fixtures::program())?, tag.into()].concat(),
         );
         write(&driver, REPOSITORY, tag)?;
     }

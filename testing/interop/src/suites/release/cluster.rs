@@ -2,22 +2,29 @@
 
 use std::path::Path;
 
-use testing_lab::cluster::{self, Witness};
+use fixtures::cluster::{self, Witness};
+use fixtures::writer::{LOG, PROGRAM, Records};
+use fixtures::{Init, Server, Site};
+
+use crate::versions::{Install, OTHER, OtherTools};
 
 use super::drbd::{self, PAIR};
-use super::writer::{self, Acknowledged};
-use crate::site::{Init, OTHER, Server, Site};
+use super::writer;
 
 pub const SERVERS: &[&str] = &["a", "b", "w"];
 
 const DATA: &str = "/srv/data";
 
+/// The records of the writer that the cluster moves between the nodes.
+fn records() -> Records {
+    Records::with_files(format!("{DATA}/log"))
+}
+
 /// Writes the test cluster's configuration and key on all lab servers.
 pub fn configure(site: &Site) {
     let witness = Witness { server: "w", address: "10.1.0.4" };
-    cluster::configure_with_witness(site.lab(), &[("a", "10.1.0.2"), ("b", "10.1.0.3")], Some(&witness));
-    // Corosync's default. The old release is an unoptimised build, and no scenario measures failover.
-    site.all("sed -i 's/token: .*/token: 3000/' /etc/corosync/corosync.conf");
+    // The token is Corosync's default. The old release is an unoptimised build, and no scenario measures failover.
+    cluster::configure(site.lab(), &[("a", "10.1.0.2"), ("b", "10.1.0.3")], Some(&witness), 3000);
 }
 
 /// Starts a server's cluster or witness daemon. Under systemd, also enables it at boot.
@@ -59,15 +66,14 @@ fn set_up(site: &Site) {
     a.run("drbdadm primary r0; mkfs.ext4 -q /dev/drbd0");
     a.wait("drbdadm secondary r0");
     // The writer needs no fencing, because it writes only to the DRBD device.
-    let program = writer::PROGRAM;
-    let log = writer::LOG;
+    let arguments = records().arguments();
     a.run(&format!(
         "crm -w configure << END
 primitive disk ocf:lockstep:drbd params drbd_resource=r0 op monitor interval=2s
 ms disks disk meta notify=true
 primitive fs ocf:lockstep:Filesystem params device=/dev/drbd0 directory={DATA} fstype=ext4 op monitor interval=2s
 primitive ip ocf:lockstep:IPaddr2 params ip=10.1.0.99 cidr_netmask=24 op monitor interval=2s
-primitive writer ocf:lockstep:anything params binfile=python3 cmdline_options='-S {program} {DATA}' logfile={log} meta requires=quorum op monitor interval=2s
+primitive writer ocf:lockstep:anything params binfile={PROGRAM} cmdline_options='{arguments}' logfile={LOG} meta requires=quorum op monitor interval=2s
 group site fs ip writer
 colocation site-with-data inf: site disks:Master
 order data-before-site inf: disks:promote site:start
@@ -82,7 +88,7 @@ END"
 fn move_site(site: &Site, from: Server<'_>, program: &str, to: Server<'_>) {
     let name = to.name();
     from.run(&format!("{program} crm -w resource move site {name}"));
-    writer::progresses(to, DATA);
+    records().progress(to);
     from.run(&format!("{program} crm -w resource clear site"));
     assert_healthy(site, to);
 }
@@ -99,8 +105,8 @@ fn assert_healthy(site: &Site, active: Server<'_>) {
     }
     let configuration = "cibadmin -Q | sed -n '/<configuration>/,/<.configuration>/p'";
     assert_eq!(nodes[0].run(configuration), nodes[1].run(configuration), "the nodes' configurations differ");
-    writer::progresses(active, DATA);
-    Acknowledged::of(&nodes, DATA).assert_in(active, DATA);
+    records().progress(active);
+    records().assert_synced(&records().reports(&nodes), active);
 }
 
 /// Tests a rolling upgrade of a cluster. Each node is upgraded and rebooted while it runs the service, and
@@ -115,7 +121,7 @@ pub fn upgrade(old: &Path, current: &Path) {
         drbd::upgrade_under_supervisors(node, 0, &["DRBD daemon", "cluster daemon"]);
         assert_healthy(&site, node);
         node.reboot();
-        writer::progresses(peer, DATA);
+        records().progress(peer);
         assert_healthy(&site, peer);
     };
     upgrade(a, b);
@@ -144,13 +150,13 @@ pub fn mixed(first: &Path, second: &Path) {
     a.both_tools_report(&["r0", "writer"]);
     move_site(&site, a, OTHER, b);
     b.run("crm -w node standby b");
-    writer::progresses(a, DATA);
+    records().progress(a);
     a.run(&format!("{OTHER} crm -w node online b; {OTHER} crm -w resource cleanup"));
     assert_healthy(&site, a);
 
     for (lost, program, survivor) in [(a, first, b), (b, second, a)] {
         lost.power_cut();
-        writer::progresses(survivor, DATA);
+        records().progress(survivor);
         lost.power_on();
         lost.install(program);
         start(lost);

@@ -2,8 +2,11 @@
 
 use std::path::Path;
 
+use fixtures::mirror::{self, A_AND_B};
+use fixtures::{Init, Server, Site};
+
 use super::writer::{self, Acknowledged};
-use crate::site::{Init, OTHER, Server, Site};
+use crate::versions::{Install, OTHER, OtherTools};
 
 pub const PAIR: &[&str] = &["a", "b"];
 
@@ -26,15 +29,7 @@ const GFS2: &str = "/srv/gfs2";
 /// configuration, into which the text `sections` is inserted.
 pub fn configure(site: &Site, minor: usize, size_mib: u32, sections: &str) {
     let disk = DISKS[minor];
-    let port = 7788 + minor;
-    let resource = format!(
-        "resource r{minor} {{
-    device /dev/drbd{minor}; disk {disk}1; meta-disk internal;
-    {sections}
-    on a {{ address 10.1.0.2:{port}; }}
-    on b {{ address 10.1.0.3:{port}; }}
-}}"
-    );
+    let resource = mirror::resource(minor as u8, &format!("{disk}1"), A_AND_B, sections);
     for name in PAIR {
         site.server(name).add_disk(disk, size_mib);
         site.server(name).write("/etc/drbd.d/global_common.conf", COMMON);
@@ -111,7 +106,8 @@ pub fn upgrade(old: &Path, current: &Path) {
         assert_progress();
     }
 
-    writer::stop(a);
+    writer::stop(a, EXT4);
+    writer::stop(a, GFS2);
     a.run(&unmount);
     // Both change roles with devices that the old release has created.
     for (from, to) in [(a, b), (b, a)] {
@@ -160,7 +156,7 @@ pub fn mixed(first: &Path, second: &Path) {
     a.install(first);
     a.run("drbdadm up r0");
     await_sync(&site);
-    writer::stop(b);
+    writer::stop(b, EXT4);
     b.run(&format!("umount {EXT4}"));
     b.wait("drbdadm secondary r0");
     a.run("drbdadm verify r0");

@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
+use fixtures::{Init, Server, Site};
+
 use super::cluster::{self, SERVERS};
 use super::drbd::{self, PAIR};
 use super::writer::{self, Acknowledged};
-use crate::site::{Init, OTHER, Server, Site};
+use crate::versions::{Install, OTHER, OtherTools};
 
 pub const SHARED: &str = "/srv/shared";
 
@@ -58,7 +60,7 @@ fn assert_shared(nodes: [Server<'_>; 2]) {
     nodes.iter().for_each(|node| writer::progresses(*node, SHARED));
     let acknowledged = Acknowledged::of(&nodes, SHARED);
     // Pause the writers, or the reader would have to win the directory's glock back for each file.
-    let signal = |name: &str| nodes.map(|node| node.run(&format!("pkill -{name} -x python3")));
+    let signal = |name: &str| nodes.map(|node| node.run(&format!("pkill -{name} -x checked-writer")));
     signal("STOP");
     nodes.iter().for_each(|node| acknowledged.assert_in(*node, SHARED));
     signal("CONT");
@@ -67,7 +69,7 @@ fn assert_shared(nodes: [Server<'_>; 2]) {
 #[track_caller]
 fn unmount_and_check(nodes: [Server<'_>; 2]) {
     for node in nodes {
-        writer::stop(node);
+        writer::stop(node, SHARED);
         node.run(&format!("umount {SHARED}"));
     }
     nodes[0].run("/usr/sbin/fsck.gfs2 -n /dev/drbd0");

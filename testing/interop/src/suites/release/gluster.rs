@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
+use fixtures::{Init, Server, Site};
+
 use super::drbd::upgrade_under_supervisors;
 use super::writer::{self, Acknowledged};
-use crate::site::{Init, OTHER, Server, Site};
+use crate::versions::{Install, OTHER, OtherTools};
 
 pub const SERVERS: &[&str] = &["a", "b", "c"];
 
@@ -61,7 +63,7 @@ pub fn change(site: &Site, server: Server<'_>, script: &str) {
 #[track_caller]
 fn assert_nothing_lost(site: &Site) {
     let servers: Vec<Server<'_>> = site.servers().collect();
-    servers.iter().for_each(|server| writer::stop(*server));
+    servers.iter().for_each(|server| writer::stop(*server, DATA));
     await_heal(servers[0], "data", 3);
     let acknowledged = Acknowledged::of(&servers, DATA);
     for server in servers {

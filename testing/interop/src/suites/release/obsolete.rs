@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
+use fixtures::{Init, Site};
+
 use super::drbd::{self, PAIR};
 use super::gluster::{self, DATA};
 use super::{cluster, writer};
-use crate::site::{Init, Site};
+use crate::versions::Install;
 
 const NAME: &str = "Lockstep 0.2.0 or earlier";
 

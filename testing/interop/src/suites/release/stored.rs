@@ -15,7 +15,9 @@ mod volumes;
 
 use std::path::{Path, PathBuf};
 
-use crate::site::{Init, Server, Site};
+use fixtures::{Init, Server, Site};
+
+use crate::versions::Install;
 
 pub use cluster::{CIB_UNSUPPORTED, CLUSTER};
 pub use drbd::DRBD;

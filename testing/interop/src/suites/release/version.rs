@@ -4,8 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::bail;
-
-use crate::subprocess;
+use fixtures::subprocess;
 
 /// An earlier release of Lockstep.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -5,8 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-
-use crate::subprocess;
+use fixtures::subprocess;
 
 pub const INSTALLED: &str = "/usr/sbin/crm_simulate";
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cluster_cib::Element;
+use fixtures::subprocess::{self, Finished};
 use regex::Regex;
 use tempfile::TempDir;
 
 use super::cluster::NOW;
 use super::judge::Judge;
 use crate::lockstep;
-use crate::subprocess::{self, Finished};
 
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use fixtures::{TestLab, can_run};
 use gluster_format::dict::{Dict, Value};
 use gluster_format::handshake::{GetSpec, SetVolume};
 use gluster_format::program::{DUMP, HANDSHAKE};
@@ -12,7 +13,6 @@ use gluster_format::xdr::Xdr;
 use gluster_rpc::client::call;
 use rustix::net::sockopt;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use testing_lab::{TestLab, can_run};
 
 use super::{
     GLUSTERD_LOG, GLUSTERD_PORT, HELLO, START_GLUSTERD, STARTTLS, connect, copy, on_network_of, record,

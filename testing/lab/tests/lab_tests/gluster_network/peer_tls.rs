@@ -3,10 +3,10 @@
 use std::io::{Read, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use fixtures::{TestLab, can_run};
 use gluster_format::xdr::{Bytes, Xdr};
 use gluster_rpc::client::call;
 use rustix::net::{AddressFamily, RecvFlags, SocketType, eth, sockopt};
-use testing_lab::{TestLab, can_run};
 use tls::{NodeTls, Stream};
 
 use super::{

@@ -1,6 +1,6 @@
 //! A pool that is adopted from stored files neither loses a server nor serves an outdated definition.
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 use super::{GLUSTER, START_GLUSTERD, STOP_GLUSTERD, TIMEOUT, await_healed, gluster, servers};
 
@@ -10,7 +10,7 @@ const HAS_ALL_PEERS: &str = "test $(gluster peer status | grep -c 'Peer in Clust
 
 fn pool(test: &str) -> TestLab {
     let lab = servers(test, &ALL);
-    lab.inside("a", "gluster peer probe b && gluster peer probe c");
+    fixtures::pool::join(&lab, &["a", "b", "c"]);
     gluster(&lab, "a", "volume create v replica 3 a:/bricks/v b:/bricks/v c:/bricks/v");
     gluster(&lab, "a", "volume start v");
     lab

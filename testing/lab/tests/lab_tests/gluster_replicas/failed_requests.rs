@@ -1,6 +1,6 @@
 //! A mount's log says which request has failed, and on which file.
 
-use testing_lab::can_run;
+use fixtures::can_run;
 
 use super::{TIMEOUT, gluster, servers};
 

@@ -1,6 +1,6 @@
 //! A disk or directory with files joins a volume only in a place where they belong.
 
-use testing_lab::can_run;
+use fixtures::can_run;
 
 use super::{
     COMMIT_RESET, GLUSTER, START_GLUSTERD, START_RESET, STOP_GLUSTERD, TIMEOUT, await_healed, gluster,

@@ -1,6 +1,6 @@
 //! A disk is released only if the rest has what it holds.
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 use super::{
     COMMIT_RESET, GLUSTER, START_GLUSTERD, START_RESET, STOP_GLUSTERD, await_healed, gluster, kill_brick,
@@ -10,8 +10,7 @@ use super::{
 /// Starts the replicated volume `v` on /disk/1 and /bricks/2, which are on two disks with XFS.
 fn pair_on_two_disks(test: &str) -> TestLab {
     let lab = servers(test, &["a"]);
-    lab.nova(&["volume-create", "--display-name", "second", "1"]);
-    lab.nova(&["volume-attach", "a", "second", "/dev/xvdc"]);
+    lab.add_disk("a", "second", "/dev/xvdc");
     lab.inside("a", "umount /bricks && mkfs.xfs -qf /dev/xvdb && mount /dev/xvdb /bricks");
     lab.inside("a", "mkfs.xfs -q /dev/xvdc && mkdir /disk && mount /dev/xvdc /disk");
     gluster(&lab, "a", "volume create v replica 2 a:/disk/1 a:/bricks/2 force");

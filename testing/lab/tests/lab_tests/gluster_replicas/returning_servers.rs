@@ -1,6 +1,6 @@
 //! A server that was reinstalled or detached serves nothing stale when it returns.
 
-use testing_lab::{TestLab, can_run};
+use fixtures::{TestLab, can_run};
 
 use super::{
     GLUSTER, START_GLUSTERD, STOP_GLUSTERD, TIMEOUT, await_healed, gluster, kill_brick, refuses, servers,
@@ -40,7 +40,7 @@ fn a_reinstalled_server_rejoins() {
         return;
     }
     let lab = servers("rejoin", &["a", "b", "c", "d"]);
-    lab.inside("a", "gluster peer probe b && gluster peer probe c");
+    fixtures::pool::join(&lab, &["a", "b", "c"]);
     gluster(&lab, "a", "volume create v replica 3 a:/bricks/v b:/bricks/v c:/bricks/v");
     gluster(&lab, "a", "volume set v network.ping-timeout 5");
     gluster(&lab, "a", "volume start v");
@@ -152,7 +152,7 @@ fn a_server_that_was_detached_while_off_serves_nothing() {
         return;
     }
     let lab = servers("detached", &["a", "b", "c"]);
-    lab.inside("a", "gluster peer probe b && gluster peer probe c");
+    fixtures::pool::join(&lab, &["a", "b", "c"]);
     gluster(&lab, "a", "volume create v replica 3 a:/bricks/v b:/bricks/v c:/bricks/v");
     gluster(&lab, "a", "volume start v");
     lab.inside("a", "mount -t glusterfs a:/v /v && echo deleted > /v/f && sync /v/f /v");
@@ -177,8 +177,7 @@ fn a_new_pool_loses_no_change_that_a_survivor_has() {
     }
     for does_survivor_answer in [true, false] {
         let lab = servers("refounded", &["a", "b", "c"]);
-        gluster(&lab, "a", "peer probe b");
-        gluster(&lab, "a", "peer probe c");
+        fixtures::pool::join(&lab, &["a", "b", "c"]);
         lab.inside("a", STOP_GLUSTERD);
         lab.wait_until(TIMEOUT, "b", "gluster volume create newer b:/bricks/n force");
         lab.fault(&["kill", "c"]);
@@ -206,8 +205,7 @@ fn a_former_majority_does_not_undo_a_new_pool() {
         return;
     }
     let lab = servers("former-majority", &["a", "b", "c"]);
-    gluster(&lab, "a", "peer probe b");
-    gluster(&lab, "a", "peer probe c");
+    fixtures::pool::join(&lab, &["a", "b", "c"]);
     for server in ["a", "b", "c"] {
         lab.inside(server, STOP_GLUSTERD);
     }
@@ -242,7 +240,7 @@ fn a_former_majority_heals_nothing_into_a_new_pool() {
         return;
     }
     let lab = servers("former-bricks", &["a", "b", "c"]);
-    lab.inside("a", "gluster peer probe b && gluster peer probe c");
+    fixtures::pool::join(&lab, &["a", "b", "c"]);
     gluster(&lab, "a", "volume create v replica 3 a:/bricks/v b:/bricks/v c:/bricks/v");
     gluster(&lab, "a", "volume set v network.ping-timeout 3");
     gluster(&lab, "a", "volume start v");
@@ -285,7 +283,7 @@ fn a_bypassed_brick_keeps_the_changes_that_were_given_up() {
     }
     for is_new_pool in [false, true] {
         let lab = servers("bypassed", &["a", "b", "c"]);
-        lab.inside("a", "gluster peer probe b && gluster peer probe c");
+        fixtures::pool::join(&lab, &["a", "b", "c"]);
         gluster(&lab, "a", "volume create v replica 3 a:/bricks/v b:/bricks/v c:/bricks/v");
         gluster(&lab, "a", "volume start v");
         lab.inside("a", "mount -t glusterfs a:/v /v && echo older and longer > /v/f");

@@ -1,6 +1,6 @@
 //! Resolving a split brain overwrites only the side that the command names.
 
-use testing_lab::can_run;
+use fixtures::can_run;
 
 use super::{TIMEOUT, await_healed, gluster, servers, without_bricks};
 

@@ -1,7 +1,7 @@
 //! `lockstep bundle`: secrets are planted, and searched for in the unpacked archive.
 
+use fixtures::TestLab;
 use serde_json::Value;
-use testing_lab::TestLab;
 
 use crate::monitoring::TIMEOUT;
 

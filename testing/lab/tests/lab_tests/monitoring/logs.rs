@@ -1,7 +1,7 @@
 //! Logs in a real journald and under a real logrotate.
 
+use fixtures::TestLab;
 use serde_json::Value;
-use testing_lab::TestLab;
 
 use crate::monitoring::TIMEOUT;
 

@@ -1,6 +1,6 @@
 //! The exporter's unit, with real daemons behind it.
 
-use testing_lab::TestLab;
+use fixtures::TestLab;
 
 use crate::monitoring::TIMEOUT;
 

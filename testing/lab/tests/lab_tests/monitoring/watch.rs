@@ -1,6 +1,6 @@
 //! `lockstep status --watch` in a real terminal.
 
-use testing_lab::TestLab;
+use fixtures::TestLab;
 
 use crate::monitoring::TIMEOUT;
 

@@ -1,9 +1,8 @@
 //! How a session reaches its secondary: sshd's limits, accounts, TLS, WORM, gateways, and what its key may do.
 
 use anyhow::{Context, ensure};
-
-use super::super::pool::Pool;
-use super::super::volume::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::container_pool::Implementation::{self, GlusterFs, Lockstep};
+use fixtures::container_pool::Pool;
 
 const NEAR: usize = 0;
 const FAR: usize = 1;
@@ -56,7 +55,7 @@ fn two_servers(secondary: Implementation, bricks: usize) -> anyhow::Result<Pool>
 
 /// Writes a file to `v` on the server `from`, and waits for it on a brick of the server `to`.
 fn check_arrival(pool: &Pool, from: usize, to: usize, name: &str) -> anyhow::Result<()> {
-    let lockstep = crate::lockstep::path();
+    let lockstep = fixtures::program();
     let lockstep = lockstep.display();
     let write = format!(
         "mkdir -p /run/v; {lockstep} mount.glusterfs {}:/v /run/v; echo {name} >/run/v/{name}; umount /run/v",

@@ -1,7 +1,6 @@
 //! Situations in which the secondary has the only copy of a file.
 
 use super::{Implementation, Lockstep, SHARDS, Sites, change, fill};
-use crate::lockstep;
 
 /// The primary's site returns with unsent changes, after the secondary has taken its place.
 pub fn halts_after_a_failover(implementation: Implementation) -> anyhow::Result<()> {
@@ -18,7 +17,7 @@ pub fn halts_after_a_failover(implementation: Implementation) -> anyhow::Result<
     pool.run_at_client("sleep 2; echo newest >/mnt/s/file; echo only there >/mnt/s/new; umount /mnt/s")?;
 
     pool.start_glusterd(0, Lockstep)?;
-    pool.wait_for(0, &format!("{} status | grep -q 'no longer read-only'", lockstep::path().display()))?;
+    pool.wait_for(0, &format!("{} status | grep -q 'no longer read-only'", fixtures::program().display()))?;
     pool.run(secondary, "sleep 5; grep -q newest /srv/b?/file")?;
 
     sites.session("create force")?;

@@ -3,10 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-
-use super::super::pool::Pool;
-use super::super::volume::Implementation::{self, GlusterFs};
-use crate::lockstep;
+use fixtures::container_pool::Implementation::{self, GlusterFs};
+use fixtures::container_pool::Pool;
 
 /// All that must arrive. GlusterFS's own copies have other mtimes on directories and links, and an internal directory.
 const LISTING: &str = r"find . -mindepth 1 ! -name '.glusterfs-anon*' -printf '%p %y %m %U:%G %l' \( -type f -printf ' %n %s %T@' -o -true \) -printf '\n' | sort
@@ -95,7 +93,7 @@ impl Sites {
             "{command} config checkpoint now
              for _ in $(seq 80); do sleep 1; {command} status detail >/run/status && grep -q ' Yes ' /run/status && ! grep -q ' No ' /run/status && exit; done
              set +e; cat /run/status; {} status; tail /var/log/glusterfs/geo-replication/*/gsyncd.log /var/log/glusterfs/glusterd.log; exit 1",
-            lockstep::path().display()
+            fixtures::program().display()
         );
         self.pool.run(server, &script).map(drop)
     }

@@ -4,7 +4,6 @@ use anyhow::ensure;
 
 use super::last_copies::on_secondary;
 use super::{Lockstep, Sites, change, fill};
-use crate::lockstep;
 
 const NOTHING_IS_KEPT: &str = "[ -z \"$(find /srv/b? -name .lockstep-geo-kept)\" ]";
 
@@ -34,7 +33,7 @@ pub fn foreign_write() -> anyhow::Result<()> {
     pool.run(secondary, "gluster volume geo-replication s status | grep 'Written by a client: 2'")?;
 
     sites.session("start")?;
-    pool.wait_for(0, &format!("{} status | grep -q 'a client has written'", lockstep::path().display()))?;
+    pool.wait_for(0, &format!("{} status | grep -q 'a client has written'", fixtures::program().display()))?;
     pool.run(secondary, "grep -q newest /srv/b?/x/y/1")?;
     sites.session("create force")?;
     on_secondary(

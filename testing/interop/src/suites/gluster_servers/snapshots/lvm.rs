@@ -8,7 +8,6 @@ use regex::Regex;
 
 use super::super::logical_volumes::UDEVD;
 use crate::drbd_node::DrbdNode;
-use crate::lockstep;
 use crate::tutorial::Host;
 use crate::uml::{Node, Segment};
 
@@ -53,7 +52,7 @@ impl Server {
         if reboot {
             self.run("pkill -9 -f 'gluster(fs|s)[dh]'; pkill -9 gluster; sleep 1; umount -q /run/gluster/snaps/*/*; rm -rf /run/gluster/*")?;
         }
-        self.prefix = if is_lockstep { lockstep::path().display().to_string() } else { String::new() };
+        self.prefix = if is_lockstep { fixtures::program().display().to_string() } else { String::new() };
         self.run(&format!(
             "{} glusterd -p /run/glusterd.pid && until g pool list; do sleep 1; done",
             self.prefix

@@ -1,11 +1,10 @@
 //! Restores on a bad day: with other access rules, a full disk, a lost brick or a lost server.
 
 use anyhow::ensure;
+use fixtures::container_pool::Implementation::Lockstep;
+use fixtures::container_pool::Pool;
 
-use super::super::pool::Pool;
-use super::super::volume::Implementation::Lockstep;
 use super::{COPIES, GLUSTER, make_disk, snapshot};
-use crate::lockstep;
 
 /// Starts the volume `v` with a brick on each of the first `bricks` servers, and takes the snapshot `monday` of it.
 fn with_snapshot(servers: usize, geometry: &str, bricks: usize) -> anyhow::Result<Pool> {
@@ -66,7 +65,10 @@ fn restore(pool: &Pool, words: &str) -> anyhow::Result<String> {
 }
 
 fn await_status(pool: &Pool, server: usize, test: &str) -> anyhow::Result<()> {
-    pool.wait_for(server, &format!("{} status >/run/status; {test} /run/status", lockstep::path().display()))
+    pool.wait_for(
+        server,
+        &format!("{} status >/run/status; {test} /run/status", fixtures::program().display()),
+    )
 }
 
 pub fn undone() -> anyhow::Result<()> {

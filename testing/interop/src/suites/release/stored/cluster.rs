@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use fixtures::{Server, Site};
+
 use super::super::cluster::{self, SERVERS};
 use super::{Kind, RECORDED, assert_recorded, crash, record};
-use crate::site::{Server, Site};
 
 const PATHS: &str = "etc/corosync var/lib/corosync var/lib/pacemaker";
 

@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
+use fixtures::Site;
+
 use super::super::drbd::{self, PAIR};
 use super::{Kind, assert_recorded, crash, record, record_disk, restore_disk};
-use crate::site::Site;
+use crate::versions::Install;
 
 /// An upgrade test fixture: two DRBD disks, one of them with a dirty bitmap and an active extent in its
 /// activity log.

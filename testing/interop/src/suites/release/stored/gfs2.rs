@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use fixtures::Site;
+
 use super::super::cluster::SERVERS;
 use super::super::gfs2::{self, SHARED};
 use super::{
     FILL, Kind, RECORDED, assert_recorded, assert_tree, crash, record, record_disk, record_tree, restore_disk,
 };
-use crate::site::Site;
 
 /// An upgrade test fixture: a GFS2 whose last changes are only in its journal.
 pub const GFS2: Kind = Kind { name: "gfs2", servers: &["a"], paths: "", write, check };

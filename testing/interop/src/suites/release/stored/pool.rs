@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
+use fixtures::Site;
+
 use super::super::gluster::{self, CREATE, SERVERS, assert_agreement, await_bricks, await_heal, mount};
 use super::{FILL, Kind, assert_recorded, assert_tree, crash, record, record_tree};
-use crate::site::Site;
+use crate::versions::Install;
 
 pub const PATHS: &str = "var/lib/glusterd bricks";
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use fixtures::{START_SSHD, Server, Site};
 use gluster_csi::messages::{
     ContentSource, CreateSnapshotRequest, CreateSnapshotResponse, CreateVolumeRequest, CreateVolumeResponse,
     DeleteVolumeRequest, Empty, SnapshotReference, Volume,
@@ -11,7 +12,6 @@ use tonic::{Code, Status};
 use super::super::gluster::{await_bricks, await_heal, mount};
 use super::pool::PATHS;
 use super::{FILL, Kind, RECORDED, assert_recorded, assert_tree, crash, record, record_tree};
-use crate::site::{START_SSHD, Server, Site};
 use crate::suites::kubernetes::client::Client;
 use crate::suites::kubernetes::plugins::{MIB, creation};
 

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use fixtures::Site;
+
 use super::{Kind, assert_recorded, record, record_disk, restore_disk};
-use crate::site::Site;
 
 /// An upgrade test fixture: an SBD disk with its own timeouts and two slots, of which one has a message.
 pub const SBD: Kind = Kind { name: "sbd", servers: &["a"], paths: "", write, check };

@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
+use fixtures::Site;
+
 use super::super::cluster::{self, SERVERS};
 use super::super::drbd::PAIR;
 use super::cluster::{CONFIGURATION, SLEEP, await_services};
 use super::{Kind, assert_recorded, crash, record};
-use crate::site::Site;
 
 /// An upgrade test fixture: a cluster that requires TLS, and whose placement depends on rules.
 pub const TLS_AND_RULES: Kind = Kind {

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use fixtures::Site;
+
 use super::super::gluster::{SERVERS, assert_agreement, await_bricks, await_heal, change, mount};
 use super::pool::{PATHS, STORE};
 use super::{FILL, Kind, assert_recorded, assert_tree, record, record_tree};
-use crate::site::Site;
 
 /// An upgrade test fixture: a pool at op-version 110000 with dispersal, sharding, quota, a trash, write-once
 /// files and a thin arbiter. Its client lost power while it overwrote a dispersed file and had a write delegation.

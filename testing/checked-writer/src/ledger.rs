@@ -1,16 +1,15 @@
 //! Tracks acknowledged writes and checks that a disk contains them.
 //!
-//! `mirror-load stamps` prints `w BLOCK COUNT STAMP` when a write is acknowledged, `s NUMBER` when a flush
+//! `checked-writer scatter` prints `w BLOCK COUNT VERSION` when a write is acknowledged, `s NUMBER` when a flush
 //! starts, and `f NUMBER` when it is acknowledged. Writes reported before a flush's `s` are durable once its
-//! `f` appears. Stamps increase and each block belongs to one writer thread, so a block must hold its last
-//! acknowledged stamp or a later one.
+//! `f` appears. Versions increase and each block belongs to one writer thread, so a block must hold its last
+//! acknowledged version or a later one.
 
 use std::collections::HashMap;
 
-use crate::stamp::{BLOCK_BYTES, Found, find};
+use crate::contents::{BLOCK_BYTES, version_of_block};
 
-/// A test's record of the writes that a disk must contain. Each write is identified by a number (its stamp);
-/// for each block, the ledger holds the last acknowledged write and the last flushed one.
+/// The writes that a disk must contain: for each block, the last acknowledged version and the last flushed one.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     acknowledged: HashMap<u64, u64>,
@@ -23,7 +22,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Records the write or flush that one complete output line of the load generator `mirror-load` reports.
+    /// Records the write or flush that one complete output line of the writer reports.
     ///
     /// # Panics
     /// If the line is malformed.
@@ -45,10 +44,11 @@ impl Ledger {
             }
             "s" => drop(self.flushing.insert(number(1), self.acknowledged.clone())),
             "f" => {
-                for (block, stamp) in self.flushing.remove(&number(1)).expect("a flush begins before it ends")
+                for (block, version) in
+                    self.flushing.remove(&number(1)).expect("a flush begins before it ends")
                 {
                     let known = self.flushed.entry(block).or_default();
-                    *known = stamp.max(*known);
+                    *known = version.max(*known);
                 }
                 self.counts.1 += 1;
             }
@@ -69,10 +69,14 @@ impl Ledger {
         let mut faults = Vec::new();
         for (&block, &owed) in &self.acknowledged {
             let at = usize::try_from(block).expect("a disk in memory") * BLOCK_BYTES;
-            let found = disk.get(at..at + BLOCK_BYTES).map_or(Found::Nothing, |bytes| find(bytes, block));
-            match found {
-                Found::Stamp(stamp) if stamp >= owed => {}
-                found => faults.push(format!("block {block}: {owed:#x} was acknowledged, found {found:x?}")),
+            match disk.get(at..at + BLOCK_BYTES).and_then(|bytes| version_of_block(bytes, block)) {
+                Some(version) if version >= owed => {}
+                Some(version) => {
+                    faults.push(format!("block {block}: {owed:#x} was acknowledged, found {version:#x}"))
+                }
+                None => {
+                    faults.push(format!("block {block}: {owed:#x} was acknowledged, found no whole write"))
+                }
             }
         }
         faults.sort();
@@ -83,18 +87,14 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::Ledger;
-    use crate::stamp::{BLOCK_BYTES, fill};
+    use crate::contents::{BLOCK_BYTES, block};
 
-    fn disk(stamps: [u64; 2]) -> Vec<u8> {
-        let mut disk = vec![0; 2 * BLOCK_BYTES];
-        for (block, bytes) in (0..).zip(disk.as_chunks_mut::<BLOCK_BYTES>().0) {
-            fill(bytes, block, stamps[usize::try_from(block).expect("small")]);
-        }
-        disk
+    fn disk(versions: [u64; 2]) -> Vec<u8> {
+        [block(0, versions[0]), block(1, versions[1])].concat()
     }
 
     #[test]
-    fn an_older_stamp_is_a_loss_and_a_later_one_is_not() {
+    fn an_older_version_is_a_loss_and_a_later_one_is_not() {
         let mut ledger = Ledger::default();
         for line in ["w 0 2 5", "s 1", "w 1 1 6", "f 1", "s 2"] {
             ledger.record(line);
