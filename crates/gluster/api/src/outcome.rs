@@ -76,6 +76,7 @@ impl Request {
             | Self::Workers
             | Self::Volfile { .. }
             | Self::GetState { .. }
+            | Self::GetVolumeOptions { .. }
             | Self::Status { .. }
             | Self::Statistics { .. }
             | Self::BrickTable { .. }

@@ -258,6 +258,11 @@ pub enum Request {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         has_detail: bool,
     },
+    /// `get-state volumeoptions`: writes all options of all volumes to a file, which is named as for `GetState`.
+    GetVolumeOptions {
+        directory: Option<String>,
+        file: Option<String>,
+    },
     /// `system:: getwd`: returns glusterd's working directory.
     WorkingDirectory,
     /// `system:: workers`: returns a table of glusterd's background jobs.

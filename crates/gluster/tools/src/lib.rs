@@ -145,10 +145,11 @@ fn request_text(gluster: &Cli, request: &Request) -> Result<String, Failure> {
 
 /// `get-state`: has `glusterd` write its state to a file.
 fn get_state(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
+    let names_daemon = words.first() == Some(&"glusterd");
     let words = words.strip_prefix(&["glusterd"]).unwrap_or(words);
-    let (words, has_detail) = match words.split_last() {
-        Some((&"detail", rest)) if rest.len() % 2 == 0 => (rest, true),
-        _ => (words, false),
+    let (words, kind) = match words.split_last() {
+        Some((&kind @ ("detail" | "volumeoptions"), rest)) if rest.len() % 2 == 0 => (rest, Some(kind)),
+        _ => (words, None),
     };
     let mut directory = None;
     let mut file = None;
@@ -157,13 +158,17 @@ fn get_state(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
             ["odir", path] => directory = Some((*path).to_owned()),
             ["file", name] => file = Some((*name).to_owned()),
             ["odir" | "file"] => return Err(usage_error()),
-            ["volumeoptions"] => {
-                return Err(Failure::Refused("get-state … volumeoptions is not a part of Lockstep: `gluster volume get VOLNAME all` has all options".into()));
+            _ if names_daemon => {
+                return Err(Failure::Usage("Problem parsing arguments. Check usage.".into()));
             }
             _ => return Err(Failure::Usage("glusterd is the only supported daemon.".into())),
         }
     }
-    match gluster.execute(&Request::GetState { directory, file, has_detail })? {
+    let request = match kind {
+        Some("volumeoptions") => Request::GetVolumeOptions { directory, file },
+        _ => Request::GetState { directory, file, has_detail: kind.is_some() },
+    };
+    match gluster.execute(&request)? {
         Ok(path) => Ok(format!("glusterd state dumped to {}\n", path.unwrap_or_default())),
         Err(refusal) => Err(Failure::Refused(format!("Failed to get daemon state: {refusal}"))),
     }

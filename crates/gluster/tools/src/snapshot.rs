@@ -121,11 +121,11 @@ fn named(element: &'static str, name: &str, id: impl ToString) -> xml::Node {
     xml::group(element, [xml::text("name", name), xml::text("uuid", id)])
 }
 
-/// The volume of each snapshot, for `volume info`. The `glusterd` of an earlier release has none.
+/// The volume of each snapshot that counts, for `volume info`. The `glusterd` of an earlier release has none.
 pub fn origins(gluster: &Cli) -> Vec<String> {
     match gluster.request(&Request::Snapshot(SnapshotCommand::List)) {
         Ok(Response::Snapshots(snapshots, _)) => {
-            snapshots.into_iter().map(|snapshot| snapshot.origin).collect()
+            snapshots.into_iter().filter(|it| !it.is_undo_point()).map(|snapshot| snapshot.origin).collect()
         }
         _ => Vec::new(),
     }

@@ -65,6 +65,8 @@ fn bricks_support_profile_top_and_statedump() {
         "grep -A9 '^path=/locked' /var/run/gluster/bricks-v.*.dump.* | grep 'ACTIVE.*type=WRITE'",
     );
 
+    lab.inside("a", "gluster get-state odir /tmp file options volumeoptions");
+    lab.inside("a", "grep '^Volume1.options.network.frame-timeout: 1800' /tmp/options");
     let output = lab.inside("a", "gluster get-state odir /tmp file state");
     assert_eq!(output, "glusterd state dumped to /tmp/state\n");
     let state = lab.inside("a", "cat /tmp/state");

@@ -1,5 +1,5 @@
-//! Checks of a change that run only before it is proposed. The first release accepted what they refuse, and
-//! its log must still replay.
+//! Checks of a change that run only before it is proposed. Earlier releases accepted what they refuse, and
+//! their logs must still replay.
 
 use gluster_api::geo::Session;
 use gluster_api::{Brick, Geometry, Refusal, Volume};
@@ -10,6 +10,9 @@ use super::{Change, NewBrick, Pool, SnapshotChange};
 
 /// The longest name of a file, which a brick's volfile must not exceed.
 const NAME_BYTES_MAX: usize = 254;
+
+const CACHE_FILE_MIN: &str = "performance.cache-min-file-size";
+const CACHE_FILE_MAX: &str = "performance.cache-max-file-size";
 
 impl Pool {
     /// Checks a change that [`Self::apply`] accepts.
@@ -100,6 +103,26 @@ fn check_option(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> 
         {
             Refusal::new(format!("{key} should be {{lazy|normal|aggressive}} or a number"))
         }
+        // GlusterFS could generate no volfile with such a level after a hand-back.
+        ("diagnostics.brick-log-level" | "diagnostics.client-log-level", ValueType::OneOf(levels))
+            if !levels.contains(&value) =>
+        {
+            Refusal::new(format!("{key} must be one of {}, in capitals", levels.join(", ")))
+        }
+        (CACHE_FILE_MIN, _) => {
+            check_cached_sizes(Some(value), options::value(&volume.options, CACHE_FILE_MAX))
+        }
+        (CACHE_FILE_MAX, _) => {
+            check_cached_sizes(options::value(&volume.options, CACHE_FILE_MIN), Some(value))
+        }
+        ("performance.rda-cache-limit", _)
+            if options::size_bytes(value) == Some(0)
+                && options::is_on(&volume.options, "performance.parallel-readdir") =>
+        {
+            Refusal::new(format!("{key} cannot be 0 while performance.parallel-readdir is on"))
+        }
+        // The graphs lack the translator of this option, so nothing else validates it.
+        ("ganesha.enable", _) => option.check(value),
         ("features.snapshot-directory", _) => {
             let is_plain =
                 |name: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
@@ -121,6 +144,15 @@ fn check_option(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> 
                 "option {} {value}: '{value}' is not a valid internet-address-list",
                 option.name
             ))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_cached_sizes(min: Option<&str>, max: Option<&str>) -> Result<(), Refusal> {
+    match (min, max) {
+        (Some(min), Some(max)) if options::size_bytes(min) > options::size_bytes(max) => {
+            Refusal::new(format!("cache-min-file-size ({min}) is greater than cache-max-file-size ({max})"))
         }
         _ => Ok(()),
     }
@@ -169,10 +201,31 @@ mod tests {
             ("brick-log-buf-size", "0", "-0"),
             ("auth.allow", "/a(10.0.0.1|10.0.0.2),/(*)", "/(*),a(10.0.0.1)"),
             ("rebal-throttle", "64", "garbage"),
+            ("client-log-level", "TRACE", "trace"),
+            ("ganesha.enable", "off", "garbage"),
         ] {
             let set =
                 |value: &str| Change::Set { volume: "v".into(), options: vec![(key.into(), value.into())] };
             assert!(is_proposed(&set(good)) && !is_proposed(&set(bad)), "{key}");
+        }
+    }
+
+    #[test]
+    fn values_that_contradict_another_option_are_not_proposed() {
+        let set = |key: &str, value: &str| Change::Set {
+            volume: "v".into(),
+            options: vec![(key.into(), value.into())],
+        };
+        for (first, key, good, bad) in [
+            (set("cache-max-file-size", "20MB"), "cache-min-file-size", "15MB", "25MB"),
+            (set("cache-min-file-size", "15MB"), "cache-max-file-size", "15MB", "10MB"),
+            (set("parallel-readdir", "on"), "rda-cache-limit", "10MB", "0"),
+        ] {
+            assert!(is_proposed(&set(key, bad)), "{key} alone");
+            let mut pool = pool();
+            pool.apply(&first).unwrap();
+            assert!(pool.check_proposal(&set(key, good)).is_ok(), "{key}");
+            assert!(pool.check_proposal(&set(key, bad)).is_err(), "{key}");
         }
     }
 

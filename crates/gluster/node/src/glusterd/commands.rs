@@ -1,6 +1,5 @@
 //! Executes the requests of the `gluster` CLI.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use gluster_api::rebalance::RemovalStep;
@@ -27,7 +26,7 @@ use super::rebalancing::Rebalancing;
 use super::replicas::{DataLoss, Invocation};
 use super::servers::Servers;
 use super::snapshots::SnapshotAdmin;
-use super::state_file::{Activity, StateFile};
+use super::state_file::{self, Activity, StateFile};
 use super::volfiles::Volfiles;
 use super::volume_admin::{Creation, VolumeAdmin};
 use super::{history, holding, roles, server_quorum};
@@ -177,17 +176,17 @@ impl Commands {
                     .statistics(&pool, &volume, brick.as_ref(), query)
                     .map(Response::Statistics);
             }
+            Request::GetVolumeOptions { directory, file } => {
+                let path = self.state_file.write(directory, file, &state_file::volume_options(&pool)?)?;
+                return Ok(Response::Done { remark: Some(path.display().to_string()) });
+            }
             Request::GetState { directory, file, has_detail } => {
                 let detailed = if has_detail { &pool.volumes[..] } else { &[] };
                 let processes = detailed.iter().flat_map(|volume| self.queries.processes_of(volume, true));
                 let activity =
                     Activity { sessions: self.geo.sessions(&pool), processes: processes.collect() };
-                let path = self.state_file.write(
-                    &pool,
-                    &activity,
-                    directory.as_deref().map(Path::new),
-                    file.as_deref(),
-                )?;
+                let path =
+                    self.state_file.write(directory, file, &self.state_file.state(&pool, &activity))?;
                 return Ok(Response::Done { remark: Some(path.display().to_string()) });
             }
             Request::Create { volume, geometry, bricks, force } => {

@@ -39,7 +39,8 @@ pub fn required(request: &Request) -> Role {
         | Quota { .. }
         | Scrub { starts: false, .. }
         | Statedump { .. }
-        | GetState { .. } => Role::Admin,
+        | GetState { .. }
+        | GetVolumeOptions { .. } => Role::Admin,
         Start { force: true, .. }
         | Stop { force: true, .. }
         | Probe { .. }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use gluster_api::geo::rows::{COLUMNS, rows};
 use gluster_api::geo::{Progress, Session};
 use gluster_api::{BrickSpec, ProcessRole, ProcessStatus, Refusal, Volume, VolumeState};
+use gluster_conf::options;
 use gluster_engine::pool::Pool;
 use jiff::{Timestamp, ZonedDateTime};
 
@@ -58,6 +59,18 @@ fn session_state(activity: &Activity, volume: &Volume) -> Rows {
     all
 }
 
+/// All options of all volumes, with the defaults of those that are not set.
+pub fn volume_options(pool: &Pool) -> Result<String, Refusal> {
+    let mut text = "[Volume Options]\n".to_owned();
+    for (number, volume) in (1..).zip(&pool.volumes) {
+        let _ = writeln!(text, "Volume{number}.name: {}", volume.name);
+        for (key, value) in options::list(&volume.options, "all", pool.release())? {
+            let _ = writeln!(text, "Volume{number}.options.{key}: {value}");
+        }
+    }
+    Ok(text)
+}
+
 pub struct StateFile {
     local: Arc<LocalServer>,
     processes: Arc<Processes>,
@@ -79,29 +92,25 @@ impl StateFile {
         Self { local, processes, rebalance, self_heal, quota, servers }
     }
 
-    /// Writes the pool's state to a file for `gluster get-state`, and returns the file's path.
+    /// Writes `text` to the file that `gluster get-state` has named, and returns the file's path.
     pub fn write(
         &self,
-        pool: &Pool,
-        activity: &Activity,
-        directory: Option<&Path>,
-        file: Option<&str>,
+        directory: Option<String>,
+        file: Option<String>,
+        text: &str,
     ) -> Result<PathBuf, Refusal> {
-        let directory = directory.unwrap_or(&self.local.settings.run);
-        let name = file.map_or_else(
-            || format!("glusterd_state_{}", ZonedDateTime::now().strftime("%Y%m%d_%H%M%S")),
-            str::to_owned,
-        );
+        let directory = directory.map_or_else(|| self.local.settings.run.clone(), PathBuf::from);
+        let name = file
+            .unwrap_or_else(|| format!("glusterd_state_{}", ZonedDateTime::now().strftime("%Y%m%d_%H%M%S")));
         if !directory.is_dir() {
             return Refusal::new(format!("Output directory {} does not exist.", directory.display()));
         }
         let path = directory.join(name);
-        std::fs::write(&path, self.state(pool, activity))
-            .or_else(|error| Refusal::new(format!("{}: {error}", path.display())))?;
+        std::fs::write(&path, text).or_else(|error| Refusal::new(format!("{}: {error}", path.display())))?;
         Ok(path)
     }
 
-    fn state(&self, pool: &Pool, activity: &Activity) -> String {
+    pub fn state(&self, pool: &Pool, activity: &Activity) -> String {
         let mut to = format!(
             "[Global]\nMYUUID: {}\nop-version: {}\n\n[Global options]\n",
             self.local.id,

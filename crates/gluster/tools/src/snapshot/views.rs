@@ -26,7 +26,13 @@ pub fn list(gluster: &Cli, words: &[&str]) -> Result<Output, Stop> {
         _ => return Err(usage_error().into()),
     };
     let catalog = Catalog::fetch(gluster)?;
-    let names: Vec<&String> = catalog.select(selection)?.into_iter().map(|snapshot| &snapshot.name).collect();
+    let (undo_points, taken): (Vec<_>, Vec<_>) =
+        catalog.select(selection)?.into_iter().partition(|snapshot| snapshot.is_undo_point());
+    // A script that deletes the oldest of the listed snapshots must not get an undo point.
+    for Snapshot { name, origin, .. } in undo_points {
+        eprintln!("Snapshot {name} has the files of {origin} from before a restore.");
+    }
+    let names: Vec<&String> = taken.iter().map(|snapshot| &snapshot.name).collect();
     let nodes = [xml::text("count", names.len())]
         .into_iter()
         .chain(names.iter().map(|name| xml::text("snapshot", name)));

@@ -43,7 +43,7 @@ impl Pool {
     /// Adds the pool's configuration and its copies to `survey`. Fails if a brick is filled on a root disk.
     pub fn survey(&mut self, site: &Site, survey: &mut Survey) -> anyhow::Result<()> {
         let questions = format!(
-            "gluster volume info {}; echo {SEPARATOR}; gluster snapshot list; echo {SEPARATOR}
+            "gluster volume info {}; echo {SEPARATOR}; gluster snapshot list 2>&1; echo {SEPARATOR}
             timeout 20 gluster snapshot status || true",
             self.volume
         );
@@ -79,7 +79,7 @@ impl Pool {
     }
 
     fn read_snapshots(&mut self, site: &Site, list: &str, status: &str) -> anyhow::Result<()> {
-        self.snapshots.retain(|name, _| list.lines().any(|line| line == name));
+        self.snapshots.retain(|name, _| list.split_whitespace().any(|word| word == name));
         let mut snapshot = String::new();
         for line in Regex::new(r"(Snap Name|Brick Path)\s*:\s*(\S+)")?.captures_iter(status) {
             if &line[1] == "Snap Name" {

@@ -182,7 +182,9 @@ fn restore_and_clone() -> anyhow::Result<()> {
             "[ $(ls {COPIES}/*/d/e/? | wc -l) = 12 ] && [ -e /mnt/disk/b0/later -o -e /mnt/disk/b3/later ]"
         ),
     )?;
-    pool.run(0, "gluster volume start v force; [ $(gluster snapshot list) = before-restore-v-1 ]")?;
+    pool.run(0, "gluster volume start v force; gluster snapshot list >/run/list 2>/run/remarks")?;
+    pool.run(0, "grep -x 'No snapshots present' /run/list; grep before-restore-v-1 /run/remarks")?;
+    pool.run(0, "gluster volume info v | grep -x 'Snapshot Count: 0'")?;
     snapshot(&pool, 0, "create again v")?;
     pool.run(0, "gluster volume create e gluster-00-servers:/srv/e && gluster volume start e")?;
     let refused = pool.finish(0, "gluster snapshot create s e")?.stderr;
@@ -245,7 +247,7 @@ fn interrupted() -> anyhow::Result<()> {
         pool.run_at_client("timeout 10 touch /mnt/v/$RANDOM.new")
             .and_then(|_| await_no_copies(&pool))
             .context(what.to_owned())?;
-        pool.run(1, "gluster snapshot list | grep -qx 'No snapshots present'").context(what.to_owned())
+        pool.run(1, "gluster snapshot info | grep -qx 'No snapshots present'").context(what.to_owned())
     };
     pool.run(0, &format!("{create}; kill -9 $(cat /run/glusterd.pid); wait"))?;
     pool.run_at_client("timeout 10 touch /mnt/v/without-coordinator")?;

@@ -428,7 +428,7 @@ fn a_snapshot_whose_directory_has_become_a_brick_is_not_adopted() {
     is_refused(&lab, "a", "adopt", &format!("move {stored} away"));
     lab.inside("a", &format!("{STOP_GLUSTERD}; mv {stored} /root; {START_GLUSTERD}"));
     gluster(&lab, "a", "adopt");
-    assert!(gluster(&lab, "a", "snapshot list").contains("No snapshots present"));
+    assert!(gluster(&lab, "a", "snapshot list 2>&1") == "No snapshots present\n");
 }
 
 #[test]
@@ -454,7 +454,7 @@ fn the_snapshot_of_a_deleted_volume_is_cloned_but_not_restored_into_its_successo
     lab.inside("a", "cd /var/lib/glusterd/lockstep && rm pool && cp -aT /root/snaps snaps");
     lab.inside("a", START_GLUSTERD);
     gluster(&lab, "a", "adopt");
-    assert!(gluster(&lab, "a", "snapshot list v").contains("No snapshots present"));
+    assert!(gluster(&lab, "a", "snapshot list v 2>&1") == "No snapshots present\n");
     is_refused(&lab, "a", "snapshot restore s", "Volume (v.deleted) does not exist");
     for command in ["snapshot activate s", "snapshot clone rescued s", "volume start rescued"] {
         gluster(&lab, "a", command);

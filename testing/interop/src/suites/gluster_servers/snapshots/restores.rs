@@ -45,7 +45,7 @@ fn contains(text: &str, parts: &[&str]) -> anyhow::Result<()> {
 
 /// Checks that a command fails with these words, and changes neither the volume nor the snapshots.
 fn refuse(pool: &Pool, command: &str, parts: &[&str]) -> anyhow::Result<()> {
-    let describe = || pool.run(0, "gluster volume info; gluster snapshot list");
+    let describe = || pool.run(0, "gluster volume info; gluster snapshot list 2>&1");
     let before = describe()?;
     let finished = pool.finish(0, &format!("{GLUSTER} {command}"))?;
     ensure!(finished.status == Some(1), "`{command}` was not refused: {}", finished.stderr);
