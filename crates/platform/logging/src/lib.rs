@@ -92,7 +92,7 @@ impl Log {
         self.settings.target.unwrap_or(self.target)
     }
 
-    /// Starts the writer thread. From then on SIGHUP reopens the file, panics are logged, and exit flushes
+    /// Starts the writer thread. From then on SIGHUP or SIGUSR2 reopens the file, panics are logged, and exit flushes
     /// the queue.
     ///
     /// # Errors
@@ -102,6 +102,8 @@ impl Log {
         let opened = sink.create();
         let queue = Queue::start(sink)?;
         queue.wake_on(signal_hook::consts::SIGHUP)?;
+        // Collectors send SIGUSR2 to GlusterFS's processes for a dump of their metrics. It must not end a daemon.
+        queue.wake_on(signal_hook::consts::SIGUSR2)?;
         let filter = self.settings.filter.unwrap_or_else(|| Targets::new().with_default(self.level));
         let subscriber = tracing_subscriber::registry().with(filter).with(QUEUE.get_or_init(|| queue));
         tracing::subscriber::set_global_default(subscriber).map_err(io::Error::other)?;
