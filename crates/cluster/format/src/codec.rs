@@ -18,6 +18,9 @@ const VERSION: u16 = 2;
 /// The most entries in one heartbeat: enough for every node of a cluster and some earlier incarnations.
 const ENTRIES_MAX: usize = 256;
 
+/// The highest view number that is accepted. A node counts on from any that it has seen, and must never overflow.
+const VIEW_NUMBER_MAX: u64 = u64::MAX / 2;
+
 /// Why a datagram could not be decoded as a heartbeat.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Malformed {
@@ -40,6 +43,8 @@ pub enum Malformed {
     Unsorted,
     #[error("the heartbeat's votes or token timeout are incomplete or out of range")]
     Terms,
+    #[error("the heartbeat has the view number {0}, which no cluster reaches")]
+    ViewNumber(u64),
 }
 
 #[derive(Clone, Copy, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
@@ -211,6 +216,10 @@ impl Heartbeat {
             .collect();
         if !entries.is_sorted_by(|a, b| a.member < b.member) {
             return Err(Malformed::Unsorted);
+        }
+        let views = [header.view, header.accepted].into_iter().chain(header.write_history);
+        if let Some(view) = views.map(ViewId::from).find(|view| view.number > VIEW_NUMBER_MAX) {
+            return Err(Malformed::ViewNumber(view.number));
         }
         let terms = has_flag(HAS_TERMS).then(|| terms::decode(rest).map(Arc::new).ok_or(Malformed::Terms));
         Ok(Self {

@@ -16,7 +16,7 @@ fn member() -> impl Strategy<Value = Member> {
 }
 
 fn view() -> impl Strategy<Value = ViewId> {
-    (any::<u64>(), member()).prop_map(|(number, coordinator)| ViewId { number, coordinator })
+    (0..=u64::MAX / 2, member()).prop_map(|(number, coordinator)| ViewId { number, coordinator })
 }
 
 fn rows() -> impl Strategy<Value = Vec<PeerEntry>> {
@@ -104,6 +104,9 @@ proptest! {
 fn decode_errors_name_the_defect() {
     let bytes = Heartbeat::default().encode();
     assert_eq!(Heartbeat::decode(b"GET / HTTP/1.1"), Err(Malformed::BadMagic));
+    let endless =
+        Heartbeat { view: ViewId { number: u64::MAX, ..ViewId::default() }, ..Heartbeat::default() };
+    assert_eq!(Heartbeat::decode(&endless.encode()), Err(Malformed::ViewNumber(u64::MAX)));
     let mut later = bytes.clone();
     later[5] = 9;
     assert_eq!(Heartbeat::decode(&later), Err(Malformed::Version(9)));
