@@ -1,7 +1,7 @@
 //! An in-memory disk that records its writes, discards and flushes in order.
 
 use std::collections::HashMap;
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +9,12 @@ use std::sync::Arc;
 use block::Device;
 use parking_lot::{Mutex, MutexGuard};
 
-const PAGE: usize = 4096;
+use crate::zeroes::{ZEROES, is_zero};
+
+const PAGE: usize = ZEROES.len();
+
+/// Pages by their numbers.
+type Pages = HashMap<usize, Box<[u8]>>;
 
 /// The fill byte of discarded ranges. It is not zero, so that reading discarded blocks is detected.
 const DISCARDED: u8 = 0xdd;
@@ -24,7 +29,7 @@ pub enum Event {
 
 #[derive(Default)]
 struct Changes {
-    pages: HashMap<usize, Box<[u8]>>,
+    pages: Pages,
     events: Vec<Event>,
 }
 
@@ -32,26 +37,32 @@ struct Changes {
 /// independent copy.
 #[derive(Clone)]
 pub struct Disk {
-    base: Arc<Vec<u8>>,
-    /// The numbers of the few pages that were non-zero in this in-memory disk's initial image.
-    filled: Arc<Vec<usize>>,
+    /// The few pages of the image that are not zero.
+    base: Arc<Pages>,
+    size: usize,
     changes: Arc<Mutex<Changes>>,
 }
 
 impl Disk {
     /// Loads a fixture image made by gfs2-utils and the kernel's GFS2.
     pub fn image(name: &str) -> Self {
-        let base = unpack(&format!("{name}.img"));
-        let pages = base.chunks(PAGE).enumerate();
-        let filled = pages.filter(|(_, page)| page.iter().any(|byte| *byte != 0)).map(|(number, _)| number);
-        Self { filled: Arc::new(filled.collect()), base: Arc::new(base), changes: Arc::default() }
+        let mut image = fixture(&format!("{name}.img"));
+        let mut base = Pages::new();
+        let mut page = ZEROES;
+        let mut size = 0;
+        while image.read(&mut page[..1]).expect("the fixture is complete") == 1 {
+            image.read_exact(&mut page[1..]).expect("the image consists of whole pages");
+            if !is_zero(&page) {
+                base.insert(size / PAGE, page.into());
+            }
+            size += PAGE;
+        }
+        Self { base: Arc::new(base), size, changes: Arc::default() }
     }
 
     /// Returns a copy of the disk with `bytes` zero bytes appended.
     pub fn enlarged(&self, bytes: usize) -> Self {
-        let mut base = self.base.to_vec();
-        base.resize(base.len() + bytes, 0);
-        Self { base: base.into(), ..self.fork() }
+        Self { size: self.size + bytes, ..self.fork() }
     }
 
     fn changes(&self) -> MutexGuard<'_, Changes> {
@@ -67,7 +78,7 @@ impl Disk {
     pub fn fork(&self) -> Self {
         let pages = self.changes().pages.clone();
         let changes = Arc::new(Mutex::new(Changes { pages, events: Vec::new() }));
-        Self { base: self.base.clone(), filled: self.filled.clone(), changes }
+        Self { base: self.base.clone(), size: self.size, changes }
     }
 
     pub fn apply(&self, event: &Event) {
@@ -83,24 +94,21 @@ impl Disk {
     /// Writes the disk's contents to a sparse image file at `path`.
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let file = std::fs::File::create(path)?;
-        file.set_len(self.base.len() as u64)?;
+        file.set_len(self.size as u64)?;
         let changes = self.changes();
-        let unchanged = self.filled.iter().filter(|number| !changes.pages.contains_key(number));
-        let unchanged = unchanged.map(|number| (number, &self.base[number * PAGE..][..PAGE]));
-        let changed = changes.pages.iter().map(|(number, page)| (number, &page[..]));
-        unchanged
-            .chain(changed)
-            .try_for_each(|(number, page)| file.write_all_at(page, (number * PAGE) as u64))
+        let unchanged = self.base.iter().filter(|(number, _)| !changes.pages.contains_key(number));
+        let mut pages = unchanged.chain(&changes.pages);
+        pages.try_for_each(|(number, page)| file.write_all_at(page, (number * PAGE) as u64))
     }
 }
 
 impl Changes {
-    fn write(&mut self, base: &[u8], mut from: &[u8], mut offset: usize) {
+    fn write(&mut self, base: &Pages, mut from: &[u8], mut offset: usize) {
         while !from.is_empty() {
             let number = offset / PAGE;
             let within = offset % PAGE;
             let len = (PAGE - within).min(from.len());
-            let page = self.pages.entry(number).or_insert_with(|| base[number * PAGE..][..PAGE].into());
+            let page = self.pages.entry(number).or_insert_with(|| page_of(base, number).into());
             page[within..within + len].copy_from_slice(&from[..len]);
             from = &from[len..];
             offset += len;
@@ -108,44 +116,47 @@ impl Changes {
     }
 }
 
-/// Decompresses the fixture `tests/images/NAME.zst`.
-pub fn unpack(name: &str) -> Vec<u8> {
+fn page_of(base: &Pages, number: usize) -> &[u8] {
+    base.get(&number).map_or(&ZEROES, |page| page)
+}
+
+/// Opens the fixture `tests/images/NAME.zst`.
+fn fixture(name: &str) -> impl Read + use<> {
     let path = format!("{}/tests/images/{name}.zst", env!("CARGO_MANIFEST_DIR"));
     let file = std::fs::File::open(&path).unwrap_or_else(|why| panic!("{path}: {why}"));
-    let mut decoder =
-        ruzstd::decoding::StreamingDecoder::new(file).expect("the fixture is compressed with zstd");
+    ruzstd::decoding::StreamingDecoder::new(file).expect("the fixture is compressed with zstd")
+}
+
+/// Decompresses the fixture `tests/images/NAME.zst`.
+pub fn unpack(name: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
-    io::Read::read_to_end(&mut decoder, &mut bytes).expect("the fixture is complete");
+    fixture(name).read_to_end(&mut bytes).expect("the fixture is complete");
     bytes
 }
 
 impl Device for Disk {
     fn size_bytes(&self) -> u64 {
-        self.base.len() as u64
+        self.size as u64
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
-        let from = self
-            .base
-            .get(offset as usize..offset as usize + into.len())
-            .ok_or(io::ErrorKind::UnexpectedEof)?;
-        into.copy_from_slice(from);
-        let changes = self.changes();
         let begin = offset as usize;
         let end = offset as usize + into.len();
+        if end > self.size {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let changes = self.changes();
         for number in begin / PAGE..end.div_ceil(PAGE) {
-            if let Some(page) = changes.pages.get(&number) {
-                let from = begin.max(number * PAGE);
-                let to = end.min((number + 1) * PAGE);
-                into[from - begin..to - begin]
-                    .copy_from_slice(&page[from - number * PAGE..to - number * PAGE]);
-            }
+            let page = changes.pages.get(&number).map_or_else(|| page_of(&self.base, number), |page| page);
+            let from = begin.max(number * PAGE);
+            let to = end.min((number + 1) * PAGE);
+            into[from - begin..to - begin].copy_from_slice(&page[from - number * PAGE..to - number * PAGE]);
         }
         Ok(())
     }
 
     fn write_at(&self, from: &[u8], offset: u64) -> io::Result<()> {
-        if offset as usize + from.len() > self.base.len() {
+        if offset as usize + from.len() > self.size {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let mut changes = self.changes();

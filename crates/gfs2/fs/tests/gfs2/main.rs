@@ -14,6 +14,7 @@ mod model;
 mod operations;
 mod parallel_io;
 mod shared;
+mod zeroes;
 
 use std::path::Path;
 use std::process::Command;

@@ -8,6 +8,8 @@ use gfs2_fs::{
     SetXattrMode,
 };
 
+use crate::zeroes::{is_zero, set_size};
+
 #[derive(Clone, Debug, Default)]
 struct Node {
     /// The entries of a directory; `None` for other file types.
@@ -183,7 +185,7 @@ impl Model {
         let result = fs.request().write(ino, offset as u64, &bytes);
         if result.is_ok() {
             let content = &mut self.nodes.get_mut(&ino).unwrap().content;
-            content.resize(content.len().max(offset + length), 0);
+            set_size(content, content.len().max(offset + length));
             content[offset..offset + length].copy_from_slice(&bytes);
         }
         ("write", result)
@@ -194,7 +196,7 @@ impl Model {
         let size = if rng.u8(..) < 60 { rng.usize(..5000) } else { rng.usize(..self.size_max) };
         let result = fs.request().resize(ino, size as u64);
         if result.is_ok() {
-            self.nodes.get_mut(&ino).unwrap().content.resize(size, 0);
+            set_size(&mut self.nodes.get_mut(&ino).unwrap().content, size);
         }
         ("resize", result.map(drop))
     }
@@ -216,7 +218,7 @@ impl Model {
         let keeps_size = rng.bool() || end > self.size_max;
         let result = fs.request().allocate(ino, range, keeps_size);
         if result.is_ok() && !keeps_size {
-            content.resize(content.len().max(end), 0);
+            set_size(content, content.len().max(end));
         }
         ("allocate", result)
     }
@@ -316,13 +318,15 @@ impl Model {
         assert_eq!(fs.request().attributes(ino).unwrap().size, content.len() as u64, "inode {ino}");
         let mut bytes = vec![1; content.len() + 10];
         assert_eq!(fs.request().read(ino, 0, &mut bytes).unwrap(), content.len());
-        let differs = bytes.iter().zip(content).position(|(found, expected)| found != expected);
-        assert_eq!(differs, None, "inode {ino} of {} bytes", content.len());
+        if bytes[..content.len()] != *content {
+            let at = bytes.iter().zip(content).position(|(found, expected)| found != expected);
+            panic!("inode {ino} of {} bytes differs at {at:?}", content.len());
+        }
         // Every reported hole must contain only zeroes.
         let mut at = 0;
         while let Ok(hole) = fs.request().seek(ino, at, Seek::Hole) {
             let data = fs.request().seek(ino, hole, Seek::Data).unwrap_or(content.len() as u64);
-            assert!(content[hole as usize..data as usize].iter().all(|byte| *byte == 0));
+            assert!(is_zero(&content[hole as usize..data as usize]));
             at = data.max(hole + 1);
         }
     }
