@@ -6,6 +6,7 @@ mod arm64;
 mod bench;
 mod book;
 mod demo;
+mod fuzz;
 mod install;
 mod old_glibc;
 mod packages;
@@ -101,22 +102,11 @@ enum Command {
         #[arg(long)]
         seed: Option<u64>,
     },
-    /// Fuzz a decoder with seeded mutations of its corpus
+    /// Fuzz a decoder with libFuzzer
     Fuzz {
-        /// Decoder; see `cargo xtask fuzz --list`
-        target: Option<String>,
-        /// How long to fuzz, in seconds of processor time
-        #[arg(long, default_value_t = 10)]
-        seconds: u64,
-        /// The random seed
-        #[arg(long)]
-        seed: Option<u64>,
-        /// Use coverage feedback; needs a separate, instrumented build
-        #[arg(long)]
-        guided: bool,
-        /// List the decoders that can be fuzzed
-        #[arg(long)]
-        list: bool,
+        /// `--list`, or a decoder with `--seconds N`, `--seed N` or `--input FILE`
+        #[arg(required = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
     },
     /// Benchmark Lockstep against comparable software on this machine
     Bench(bench::Arguments),
@@ -184,9 +174,7 @@ fn run(command: Command) -> anyhow::Result<bool> {
             None => suite::sim(&workspace, &engine, from, seeds.unwrap_or_default(), jobs, state.as_deref()),
         },
         Command::Campaign { what, count, seed } => suite::campaign(&workspace, &what, count, seed),
-        Command::Fuzz { target, seconds, seed, guided, list } => {
-            suite::fuzz(&workspace, target.as_deref(), seconds, seed, guided, list)
-        }
+        Command::Fuzz { arguments } => fuzz::run(&workspace, &arguments),
         Command::Bench(arguments) => bench::run(&workspace, &arguments),
         Command::Install { prefix, binary } => install::run(&workspace, &binary.path(&workspace)?, &prefix),
         Command::Package { options, binary, arm64 } => {

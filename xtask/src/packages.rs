@@ -46,6 +46,7 @@ pub const NEEDS: &[Need] = &[
         includes: &["lab"],
         crates: &[],
     },
+    Need { what: "fuzz", packages: &["g++"], includes: &["build"], crates: &[] },
     Need { what: "demo", packages: &[], includes: &["lab"], crates: &[] },
     Need { what: "demo-gfs2", packages: &["nginx", "curl", "gfs2-utils"], includes: &["demo"], crates: &[] },
     Need {
@@ -346,6 +347,7 @@ pub const NEEDS: &[Need] = &[
             "gluster",
             "book",
             "package",
+            "fuzz",
         ],
         crates: &[NEXTEST, CARGO_DENY],
     },

@@ -295,34 +295,3 @@ pub fn campaign(workspace: &Workspace, what: &str, count: usize, seed: Option<u6
     }
     process::succeeds(&mut campaign)
 }
-
-/// Builds the fuzzer with coverage instrumentation.
-fn guided_fuzz(workspace: &Workspace) -> anyhow::Result<Command> {
-    let mut cargo = process::cargo(workspace.root());
-    let wrapper = workspace.root().join("testing/fuzz/instrumented-rustc");
-    cargo.args(["build", "--locked", "--profile", Profile::Ci.name(), "-p", "fuzz"]);
-    process::run(cargo.env("RUSTC_WORKSPACE_WRAPPER", wrapper))?;
-    Ok(Command::new(workspace.bin_dir(Profile::Ci).join("fuzz")))
-}
-
-/// Runs the fuzzer, which mutates a fuzz target's sample inputs for `seconds` of processor time.
-pub fn fuzz(
-    workspace: &Workspace,
-    target: Option<&str>,
-    seconds: u64,
-    seed: Option<u64>,
-    guided: bool,
-    list: bool,
-) -> anyhow::Result<bool> {
-    let mut fuzz = if guided { guided_fuzz(workspace)? } else { optimised(workspace, "fuzz")? };
-    fuzz.args(target);
-    if list {
-        fuzz.arg("--list");
-    } else {
-        fuzz.args(["--seconds", &seconds.to_string()]);
-    }
-    if let Some(seed) = seed {
-        fuzz.args(["--seed", &seed.to_string()]);
-    }
-    process::succeeds(&mut fuzz)
-}

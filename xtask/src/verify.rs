@@ -6,7 +6,6 @@ mod demos;
 mod deny;
 mod junit;
 mod labs;
-mod libtest;
 mod phases;
 mod tally;
 mod tests;
@@ -60,7 +59,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> anyhow::Result<bool> {
         println!("test: continuing without the missing packages; tests that need them are skipped");
     }
     let tier = if options.full { Tier::Full } else { Tier::Default };
-    let tests = TestRun::new(workspace, &options.packages, tier);
+    let tests = TestRun::new(workspace, &options.packages, tier)?;
     let mut tally = Tally::default();
     let mut phases = Phases::default();
     if options.packages.is_empty() {
@@ -92,7 +91,9 @@ fn check_workspace(
     phases.run("rest", || {
         checks::book(workspace, tally);
         checks::conventions(workspace, tally)?;
-        checks::fuzz(workspace, tier, tally)?;
+        if tier == Tier::Full {
+            checks::fuzz(workspace, tally)?;
+        }
         background.finish(tally)
     })
 }

@@ -1,27 +1,28 @@
-//! A seeded mutation fuzzer for stable Rust. The same seed produces the same inputs on every machine.
-//!
-//! It first runs the files in `corpus/TARGET/` unchanged, so past failures serve as regression tests, and
-//! then mutations of them until the time is up. An input that makes the target panic, hang or use too much
-//! memory is saved (minimized, unless it hangs), and the exit status is 1. In an instrumented build, inputs
-//! that reach new coverage are mutated further.
+//! Runs libFuzzer on one target, with that target's limits.
 
-mod corpus;
-mod coverage;
-mod execute;
-mod memory;
-mod mutate;
-mod random;
-mod reduce;
-mod search;
-mod targets;
-
+use std::ffi::{CString, c_char, c_int};
 use std::path::PathBuf;
-use std::process::ExitCode;
-use std::time::Duration;
+use std::sync::OnceLock;
 
+use anyhow::Context;
 use clap::Parser;
+use fuzz::corpus;
+use fuzz::targets::{TARGETS, Target};
+use libfuzzer_sys as _;
 
-use targets::{TARGETS, Target};
+/// The time after which an input counts as a hang or a denial of service.
+const INPUT_SECONDS_MAX: u32 = 10;
+
+static TARGET: OnceLock<&Target> = OnceLock::new();
+
+unsafe extern "C" {
+    /// libFuzzer's entry point for programs that have their own `main`.
+    fn LLVMFuzzerRunDriver(
+        count: *mut c_int,
+        arguments: *mut *mut *mut c_char,
+        test: unsafe extern "C" fn(*const u8, usize) -> c_int,
+    ) -> c_int;
+}
 
 #[derive(Parser)]
 #[command(about, version)]
@@ -29,12 +30,12 @@ struct Cli {
     /// The target to fuzz; see --list
     #[arg(required_unless_present = "list")]
     target: Option<String>,
-    /// How long to run, in seconds of CPU time
-    #[arg(long, default_value_t = 10)]
-    seconds: u64,
-    /// The seed for the mutations
+    /// How long to run
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    seconds: u32,
+    /// The seed of the mutations; 0 takes one from the clock
     #[arg(long, default_value_t = 0)]
-    seed: u64,
+    seed: u32,
     /// Run only this input, without mutations
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
@@ -43,36 +44,50 @@ struct Cli {
     list: bool,
 }
 
-fn main() -> ExitCode {
+fn main() -> anyhow::Result<()> {
     let cli = Cli::parse();
-    if cli.list {
-        for target in TARGETS {
-            println!("{:18} {}", target.name, target.reads);
-        }
-        return ExitCode::SUCCESS;
-    }
-    let name = cli.target.unwrap_or_default();
-    let Some(target) = TARGETS.iter().find(|target| target.name == name) else {
-        eprintln!("fuzz: unknown target `{name}`; `--list` shows them");
-        return ExitCode::from(2);
+    let Some(name) = &cli.target else {
+        TARGETS.iter().for_each(|target| println!("{:18} {}", target.name, target.reads));
+        return Ok(());
     };
-    let result = match cli.input {
-        Some(path) => std::fs::read(path).map_err(Into::into).map(|input| replay(target, &input)),
-        None => search::run(target, Duration::from_secs(cli.seconds), cli.seed),
-    };
-    match result {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            eprintln!("fuzz {name}: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    let target = (TARGETS.iter().find(|target| target.name == name))
+        .with_context(|| format!("there is no target `{name}`; --list shows them"))?;
+    let target = TARGET.get_or_init(|| target);
+    let words = libfuzzer_arguments(&cli, target)?.into_iter().map(|word| Ok(CString::new(word)?.into_raw()));
+    let mut words = words.collect::<anyhow::Result<Vec<_>>>()?;
+    let mut count = c_int::try_from(words.len())?;
+    words.push(std::ptr::null_mut());
+    let mut arguments = words.as_mut_ptr();
+    // SAFETY: `arguments` points to `count` C strings and a null pointer, which live until the process exits.
+    std::process::exit(unsafe { LLVMFuzzerRunDriver(&raw mut count, &raw mut arguments, test) })
 }
 
-/// Runs the fuzz target on one input without catching panics, so that a panic's message is printed.
-fn replay(target: &Target, input: &[u8]) -> bool {
-    (target.run)(input);
-    println!("fuzz {}: {} bytes read without a panic", target.name, input.len());
-    true
+/// libFuzzer adds the inputs with new coverage to the first directory that it is given, so that is not the corpus.
+fn libfuzzer_arguments(cli: &Cli, target: &Target) -> anyhow::Result<Vec<String>> {
+    let findings = std::env::temp_dir().join("lockstep-fuzz").join(target.name);
+    let new = findings.join("new");
+    std::fs::create_dir_all(&new).with_context(|| format!("making {}", new.display()))?;
+    let mut words = vec![
+        "fuzz".to_owned(),
+        "-verbosity=0".to_owned(),
+        "-print_funcs=0".to_owned(),
+        "-print_final_stats=1".to_owned(),
+        format!("-max_len={}", target.bytes_max),
+        format!("-timeout={INPUT_SECONDS_MAX}"),
+        format!("-max_total_time={}", cli.seconds),
+        format!("-seed={}", cli.seed),
+        format!("-artifact_prefix={}/", findings.display()),
+    ];
+    let inputs =
+        cli.input.clone().map_or_else(|| vec![new, corpus::directory(target.name)], |input| vec![input]);
+    words.extend(inputs.iter().map(|path| path.display().to_string()));
+    Ok(words)
+}
+
+/// A panic cannot unwind into libFuzzer, so it aborts. libFuzzer then saves the input.
+unsafe extern "C" fn test(bytes: *const u8, size: usize) -> c_int {
+    // SAFETY: libFuzzer passes an allocation of `size` bytes, which is not null even if it is empty.
+    let input = unsafe { std::slice::from_raw_parts(bytes, size) };
+    TARGET.wait().check(input);
+    0
 }

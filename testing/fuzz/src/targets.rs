@@ -42,6 +42,14 @@ pub struct Target {
     pub run: fn(&[u8]),
 }
 
+impl Target {
+    /// Processes one input, and panics if that takes too much memory.
+    pub fn check(&self, input: &[u8]) {
+        let ((), bytes) = crate::memory::measure_peak(|| (self.run)(input));
+        assert!(bytes <= self.held_bytes_max, "{} holds {bytes} bytes", self.name);
+    }
+}
+
 /// All fuzz targets, in the order of `--list`.
 pub const TARGETS: &[Target] = &[
     Target {
@@ -234,10 +242,10 @@ mod tests {
     use crate::corpus;
 
     #[test]
-    fn every_corpus_is_there_and_is_read_without_a_panic() {
+    fn every_corpus_is_there_and_is_read_within_the_limits() {
         for target in TARGETS {
             for (_, input) in corpus::load(target.name).expect("a corpus") {
-                (target.run)(&input);
+                target.check(&input);
             }
         }
     }

@@ -17,7 +17,8 @@ pub fn check(workspace: &Workspace, violations: &mut Vec<String>) {
     let others = workspace.members().iter().filter(|package| package.name.as_str() != UNIFIED_FEATURES);
     let used: Vec<&Dependency> = others
         .flat_map(|package| &package.dependencies)
-        .filter(|dependency| dependency.path.is_none())
+        // An optional dependency is not part of the shared build.
+        .filter(|dependency| dependency.path.is_none() && !dependency.optional)
         .collect();
     let missing: BTreeSet<&str> =
         used.iter().filter(|used| !is_unified(used)).map(|used| used.name.as_str()).collect();

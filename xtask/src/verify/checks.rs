@@ -40,7 +40,7 @@ pub fn build(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Re
     build.args(["build", "--locked", "--workspace", "--all-targets"]);
     ensure!(process::succeeds(&mut build)?, "the build failed; no test was run");
     if tier == Tier::Full {
-        workspace.build_programs(&["sim", "fuzz"], Profile::Ci)?;
+        workspace.build_programs(&["sim"], Profile::Ci)?;
     }
     Ok(())
 }
@@ -59,7 +59,7 @@ pub fn interop(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::
     };
     for (suite, pattern) in selections {
         println!("-- interop {suite}");
-        let mut interop = program(workspace, "interop", Profile::Dev);
+        let mut interop = interop_program(workspace);
         let (success, lines) = process::tee(interop.args([suite, "--quick", "--only", pattern]))?;
         tally.scenarios(&format!("interop {suite}"), success, &lines);
     }
@@ -73,17 +73,14 @@ pub fn conventions(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<(
     super::deny::check(workspace, tally)
 }
 
-/// Replays the corpus of every fuzz target. With `Tier::Full`, it also fuzzes each target for a few seconds.
-pub fn fuzz(workspace: &Workspace, tier: Tier, tally: &mut Tally) -> anyhow::Result<()> {
-    let (profile, seconds) = match tier {
-        Tier::Default => (Profile::Dev, "0"),
-        Tier::Full => (Profile::Ci, "3"),
-    };
-    let (success, targets) = process::output(program(workspace, "fuzz", profile).arg("--list"))?;
+/// Fuzzes each target for a few seconds.
+pub fn fuzz(workspace: &Workspace, tally: &mut Tally) -> anyhow::Result<()> {
+    let fuzzer = crate::fuzz::build(workspace)?;
+    let (success, targets) = process::output(Command::new(&fuzzer).arg("--list"))?;
     tally.check("fuzz --list", success);
     for target in targets.lines().filter_map(|line| line.split_whitespace().next()) {
         let passed =
-            process::succeeds(program(workspace, "fuzz", profile).args([target, "--seconds", seconds]))?;
+            process::succeeds(Command::new(&fuzzer).args([target, "--seconds", "3", "--seed", "1"]))?;
         tally.check(&format!("fuzz {target}"), passed);
     }
     Ok(())
@@ -100,11 +97,10 @@ pub fn book(workspace: &Workspace, tally: &mut Tally) {
     tally.check("book", built.inspect_err(|error| println!("book: {error:#}")).unwrap_or(false));
 }
 
-/// Returns a `Command` for the test program `name`, which [`build`] must have built. Its `LOCKSTEP`
-/// environment variable names the `lockstep` binary to test.
-fn program(workspace: &Workspace, name: &str, profile: Profile) -> Command {
-    let lockstep = workspace.bin_dir(Profile::Dev).join("lockstep");
-    let mut command = Command::new(workspace.bin_dir(profile).join(name));
-    command.current_dir(workspace.root()).stdin(Stdio::null()).env("LOCKSTEP", lockstep);
+/// Returns a `Command` for `interop`, which [`build`] must have built, on the `lockstep` binary beside it.
+fn interop_program(workspace: &Workspace) -> Command {
+    let programs = workspace.bin_dir(Profile::Dev);
+    let mut command = Command::new(programs.join("interop"));
+    command.current_dir(workspace.root()).stdin(Stdio::null()).env("LOCKSTEP", programs.join("lockstep"));
     command
 }

@@ -31,7 +31,7 @@ fn test_case(case: Node<'_, '_>) -> TestCase {
 
 /// Finds the first line of the form `skip NAME: reason` in a test's output, with which a test says that it
 /// skipped itself, and returns the reason.
-pub fn skip_reason(output: &str) -> Option<String> {
+fn skip_reason(output: &str) -> Option<String> {
     output.lines().find_map(|line| {
         let (name, reason) = line.strip_prefix("skip ")?.split_once(": ")?;
         (!name.contains(' ')).then(|| reason.to_owned())

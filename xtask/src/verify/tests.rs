@@ -1,11 +1,10 @@
-//! Runs the crates' own tests with cargo-nextest, which can kill a hanging test, or else with `cargo test`.
+//! Runs the crates' own tests with cargo-nextest, which can kill a hanging test.
 
 use std::fs;
 use std::process::{Command, Stdio};
 
 use super::Tier;
 use super::junit::{self, TestCase};
-use super::libtest;
 use super::tally::{Outcome, Tally};
 use crate::process;
 use crate::workspace::{Profile, UNIFIED_FEATURES, Workspace};
@@ -19,11 +18,7 @@ const SCRIPTS: &str = "package(sim) and test(/^gluster::cases::/)";
 /// Lab tests mostly wait, so more of them run in parallel than a small machine has cores.
 const LAB_THREADS: &str = "3";
 
-/// `cargo test` cannot kill one hanging test, so the whole run has a limit.
-const CARGO_TEST_TIMEOUT_S: &str = "3600";
-
-/// One run of the Rust tests of selected packages, or of the whole workspace, with cargo-nextest or `cargo
-/// test`.
+/// One run of the Rust tests of selected packages, or of the whole workspace.
 pub struct TestRun<'a> {
     workspace: &'a Workspace,
     /// The Cargo packages whose tests to run; empty for the whole workspace.
@@ -31,15 +26,17 @@ pub struct TestRun<'a> {
     tier: Tier,
     /// The profile of the tests. The daemons that they start are always a development build.
     profile: Profile,
-    has_nextest: bool,
 }
 
 impl<'a> TestRun<'a> {
-    pub fn new(workspace: &'a Workspace, packages: &'a [String], tier: Tier) -> Self {
+    pub fn new(workspace: &'a Workspace, packages: &'a [String], tier: Tier) -> anyhow::Result<Self> {
         let mut cargo = process::cargo(workspace.root());
         cargo.args(["nextest", "--version"]).stdout(Stdio::null()).stderr(Stdio::null());
-        let has_nextest = cargo.status().is_ok_and(|status| status.success());
-        Self { workspace, packages, tier, profile: Profile::Dev, has_nextest }
+        anyhow::ensure!(
+            cargo.status()?.success(),
+            "cargo-nextest is missing: `cargo xtask setup test` installs it"
+        );
+        Ok(Self { workspace, packages, tier, profile: Profile::Dev })
     }
 
     /// Whether one of the named packages has tests that boot lab servers.
@@ -53,14 +50,9 @@ impl<'a> TestRun<'a> {
 
     /// Runs all tests except the lab tests.
     pub fn unit(&self, tally: &mut Tally) -> anyhow::Result<()> {
-        if self.has_nextest {
-            let filter = format!("not binary(/^{LAB_PREFIX}/) and not ({SCRIPTS})");
-            self.nextest("unit tests", &filter, "num-cpus", tally)?;
-            return self.scripts(tally);
-        }
-        println!("cargo-nextest is not installed: running every test with `cargo test`, one at a time");
-        self.workspace.build_programs(&["lockstep"], Profile::Dev)?;
-        self.cargo_test(tally)
+        let filter = format!("not binary(/^{LAB_PREFIX}/) and not ({SCRIPTS})");
+        self.nextest("unit tests", &filter, "num-cpus", tally)?;
+        self.scripts(tally)
     }
 
     fn scripts(&self, tally: &mut Tally) -> anyhow::Result<()> {
@@ -71,12 +63,8 @@ impl<'a> TestRun<'a> {
         TestRun { packages, profile: Profile::Ci, ..*self }.nextest("scripts", SCRIPTS, "num-cpus", tally)
     }
 
-    /// Runs the lab tests, unless `cargo test` has run them with the unit tests.
     pub fn lab(&self, tally: &mut Tally) -> anyhow::Result<()> {
-        if self.has_nextest {
-            self.nextest("lab tests", &format!("binary(/^{LAB_PREFIX}/)"), LAB_THREADS, tally)?;
-        }
-        Ok(())
+        self.nextest("lab tests", &format!("binary(/^{LAB_PREFIX}/)"), LAB_THREADS, tally)
     }
 
     /// Adds the arguments that select the packages to test to a cargo command, and points the variable
@@ -136,22 +124,6 @@ impl<'a> TestRun<'a> {
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             tally.add(line.trim(), Outcome::Skipped("#[ignore], with its reason in the source".to_owned()));
         }
-        Ok(())
-    }
-
-    fn cargo_test(&self, tally: &mut Tally) -> anyhow::Result<()> {
-        let cargo = process::cargo(self.workspace.root());
-        let mut timeout = Command::new("timeout");
-        timeout.current_dir(self.workspace.root()).stdin(Stdio::null());
-        timeout.arg(CARGO_TEST_TIMEOUT_S).arg(cargo.get_program()).args([
-            "test",
-            "--no-fail-fast",
-            "--tests",
-        ]);
-        self.select(&mut timeout);
-        timeout.args(["--", "--show-output", "--test-threads", "1"]);
-        let (success, lines) = process::tee(&mut timeout)?;
-        tally.test_cases("tests", success, libtest::test_cases(&lines));
         Ok(())
     }
 }
