@@ -14,6 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use signal_hook::consts::{SIGHUP, SIGUSR1, SIGUSR2};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
@@ -92,7 +93,7 @@ impl Log {
         self.settings.target.unwrap_or(self.target)
     }
 
-    /// Starts the writer thread. From then on SIGHUP or SIGUSR2 reopens the file, panics are logged, and exit flushes
+    /// Starts the writer thread. From then on SIGHUP, SIGUSR1 and SIGUSR2 reopen the file, panics are logged, and exit flushes
     /// the queue.
     ///
     /// # Errors
@@ -101,9 +102,8 @@ impl Log {
         let mut sink = Sink::new(self.target(), self.settings.format, &self.file, self.origin);
         let opened = sink.create();
         let queue = Queue::start(sink)?;
-        queue.wake_on(signal_hook::consts::SIGHUP)?;
-        // Collectors send SIGUSR2 to GlusterFS's processes for a dump of their metrics. It must not end a daemon.
-        queue.wake_on(signal_hook::consts::SIGUSR2)?;
+        // Tools send SIGUSR1 and SIGUSR2 to GlusterFS's processes for dumps. They must not end a daemon that has none.
+        [SIGHUP, SIGUSR1, SIGUSR2].into_iter().try_for_each(|signal| queue.wake_on(signal))?;
         let filter = self.settings.filter.unwrap_or_else(|| Targets::new().with_default(self.level));
         let subscriber = tracing_subscriber::registry().with(filter).with(QUEUE.get_or_init(|| queue));
         tracing::subscriber::set_global_default(subscriber).map_err(io::Error::other)?;

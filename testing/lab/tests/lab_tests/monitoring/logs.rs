@@ -60,7 +60,7 @@ fn sighup_reopens_logs_and_kills_no_daemon(lab: &TestLab) {
         "for log in /var/log/glusterfs/*.log /var/log/glusterfs/bricks/*.log; do mv $log $log.old; done",
     );
     for server in ["w", "a"] {
-        lab.inside(server, &format!("kill -USR2 $({DAEMONS}); kill -HUP $({DAEMONS})"));
+        lab.inside(server, &format!("for signal in USR1 USR2 HUP; do kill -$signal $({DAEMONS}); done"));
     }
     // The timeout is shorter than the interval at which an idle daemon reopens its log by itself.
     lab.wait_until(TIMEOUT / 3, "a", "! ls -l /proc/*/fd/ | grep log.old");
