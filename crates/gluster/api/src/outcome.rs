@@ -92,3 +92,7 @@ impl Request {
         }
     }
 }
+
+/// The exit status with which `glfsheal` tells `gluster` that a split-brain policy has chosen no copy. Scripts for
+/// GlusterFS read the reason from the last line, so `gluster` adds none, and exits with 1.
+pub const HEAL_UNDECIDED: u8 = 76;

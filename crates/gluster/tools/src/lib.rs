@@ -158,7 +158,7 @@ fn get_state(gluster: &Cli, words: &[&str]) -> Result<String, Failure> {
             ["odir", path] => directory = Some((*path).to_owned()),
             ["file", name] => file = Some((*name).to_owned()),
             ["odir" | "file"] => return Err(usage_error()),
-            _ if names_daemon => {
+            [_, _] if names_daemon => {
                 return Err(Failure::Usage("Problem parsing arguments. Check usage.".into()));
             }
             _ => return Err(Failure::Usage("glusterd is the only supported daemon.".into())),

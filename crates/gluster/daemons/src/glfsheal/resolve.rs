@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use futures_executor::block_on;
+use gluster_api::outcome::HEAL_UNDECIDED;
 use gluster_client::{Errno, Volume};
 use gluster_repair::{FileName, HealStatus, Resolution, ResolveError, SelfHeal, SplitBrainAdmin};
 use uuid::Uuid;
@@ -56,8 +57,7 @@ pub fn file(volume: &Volume, typed: &[u8], by: Resolution<'_>) -> Result<(), Fai
             }
             Err(why) => {
                 print_line(lookup_failed(&shown, Errno::IO).1);
-                // Upstream's tests rely on this being the last line.
-                return Err(Failure::plain(format!("{why} for file {shown}")));
+                return Err(Failure(Errno(HEAL_UNDECIDED.into()), format!("{why} for file {shown}")));
             }
         }
     }

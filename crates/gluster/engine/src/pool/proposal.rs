@@ -4,6 +4,7 @@
 use gluster_api::geo::Session;
 use gluster_api::{Brick, Geometry, Refusal, Volume};
 use gluster_conf::options::{self, TABLE, ValueType, VolumeOption};
+use support::Support;
 
 use super::create::check_order;
 use super::{Change, NewBrick, Pool, SnapshotChange};
@@ -103,12 +104,6 @@ fn check_option(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> 
         {
             Refusal::new(format!("{key} should be {{lazy|normal|aggressive}} or a number"))
         }
-        // GlusterFS could generate no volfile with such a level after a hand-back.
-        ("diagnostics.brick-log-level" | "diagnostics.client-log-level", ValueType::OneOf(levels))
-            if !levels.contains(&value) =>
-        {
-            Refusal::new(format!("{key} must be one of {}, in capitals", levels.join(", ")))
-        }
         (CACHE_FILE_MIN, _) => {
             check_cached_sizes(Some(value), options::value(&volume.options, CACHE_FILE_MAX))
         }
@@ -121,8 +116,8 @@ fn check_option(volume: &Volume, key: &str, value: &str) -> Result<(), Refusal> 
         {
             Refusal::new(format!("{key} cannot be 0 while performance.parallel-readdir is on"))
         }
-        // The graphs lack the translator of this option, so nothing else validates it.
-        ("ganesha.enable", _) => option.check(value),
+        // The graphs may lack the translator of such an option, so nothing else would validate it.
+        _ if matches!(option.support, Support::Unsupported(..)) => option.check(value),
         ("features.snapshot-directory", _) => {
             let is_plain =
                 |name: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
@@ -201,8 +196,8 @@ mod tests {
             ("brick-log-buf-size", "0", "-0"),
             ("auth.allow", "/a(10.0.0.1|10.0.0.2),/(*)", "/(*),a(10.0.0.1)"),
             ("rebal-throttle", "64", "garbage"),
-            ("client-log-level", "TRACE", "trace"),
             ("ganesha.enable", "off", "garbage"),
+            ("config.gfproxyd", "off", "garbage"),
         ] {
             let set =
                 |value: &str| Change::Set { volume: "v".into(), options: vec![(key.into(), value.into())] };

@@ -3,6 +3,7 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use gluster_api::outcome::HEAL_UNDECIDED;
 use gluster_api::{BrickSpec, HealFeature, ProcessRole, ProcessStatus, Request, Response};
 use gluster_format::crawl::CrawlEvent;
 
@@ -84,6 +85,9 @@ fn glfsheal(gluster: &Cli, name: &str, about: &[&str], is_query: bool) -> Result
     let status = command.status().map_err(|error| Failure::Refused(format!("glfsheal: {error}")))?;
     if status.success() {
         return Ok(String::new());
+    }
+    if status.code() == Some(HEAL_UNDECIDED.into()) {
+        return Err(Failure::Exit(String::new(), 1));
     }
     let message = if gluster.options.is_xml { "" } else { "Volume heal failed.\n" };
     Err(Failure::Exit(message.to_owned(), status.code().unwrap_or(1) as u8))

@@ -171,7 +171,10 @@ fn through_faults(geometry: &str, options: &[&str]) -> anyhow::Result<()> {
     })?;
     println!("    {count} changes");
     pool.run(0, "for _ in $(seq 30); do gluster volume heal v || true; sleep 2; gluster volume heal v info | grep -q 'entries: [^0]' || exit 0; done; gluster volume heal v info; exit 1")?;
-    sites.check_arrival()
+    sites.check_arrival().with_context(|| {
+        let reasons_for_keeping = "grep 'keeps an inode' /var/log/glusterfs/glusterd.log | tail -n 40";
+        (0..3).map(|server| pool.run(server, reasons_for_keeping).unwrap_or_default()).collect::<String>()
+    })
 }
 
 /// The account is not root's, and only the secondary's bricks demand TLS.

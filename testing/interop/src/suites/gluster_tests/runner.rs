@@ -82,9 +82,12 @@ impl Runner {
             &[&text(&self.source), &text(&logs), &text(&fixtures::program()), replaced.word()],
         )?;
         // The output goes to a file, because a daemon that outlives the script would keep a pipe open.
+        // Errors pass through a pipe all the same, because a script that writes to /dev/stderr would truncate the file.
         // A script that reads EXIT_EARLY itself takes it as a request to skip its last checks.
         let command = format!(
-            "cd /source; grep -q EXIT_EARLY tests/{script} || export EXIT_EARLY=1; exec timeout -k 20 {} bash tests/{script} >/var/log/glusterfs/transcript 2>&1",
+            "cd /source; grep -q EXIT_EARLY tests/{script} || export EXIT_EARLY=1
+            exec >>/var/log/glusterfs/transcript 2>&1; mkfifo /run/errors; cat /run/errors &
+            exec timeout -k 20 {} bash tests/{script} 2>/run/errors",
             TIMEOUT.as_secs()
         );
         // A script detaches every loop device whose file lies below a directory of this name, on any server.

@@ -11,7 +11,8 @@ without 0 'for f in $data names/{bigger,latest,source}; do echo second >$f; done
 heal info summary
 heal split-brain bigger-file /names/bigger
 # The original exits with 0 although it has resolved nothing.
-refusal=$([ $client = GlusterFs ] && echo 0 || echo 1)
+# The original's `gluster` passes on the status of our glfsheal, which is an errno.
+case $client-$servers in GlusterFs-*) refusal=0 ;; *-GlusterFs) refusal=76 ;; *) refusal=1 ;; esac
 heal split-brain bigger-file /names/same | sed -e '/^Volume heal failed\.$/d' -e "s/^status $refusal\$/refused/"
 heal split-brain latest-mtime /names/same
 heal split-brain latest-mtime /names/latest
