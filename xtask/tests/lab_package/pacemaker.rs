@@ -92,7 +92,10 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for name in ["alpha", "bravo"].into_iter().filter(|_| std::thread::panicking()) {
+        if !std::thread::panicking() {
+            return;
+        }
+        for name in ["alpha", "bravo"] {
             let state =
                 "crm_mon -1rf; cat /run/lockstep/proc/drbd; journalctl --lines 150 --output short-precise";
             eprintln!("--- {name}\n{}", self.site.lab().ssh(name, state).text());

@@ -86,7 +86,7 @@ impl Reader {
     fn process_1(&self, server: &str) -> Option<i64> {
         let shown = self.lab.nova(&["show", "--json", server]);
         let shown: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
-        shown["pid"].as_i64().filter(|_| shown["status"] == "ACTIVE")
+        if shown["status"] == "ACTIVE" { shown["pid"].as_i64() } else { None }
     }
 
     /// Replaces each `<NAME>` in a command with that server's id.

@@ -123,7 +123,8 @@ impl Model {
 
     fn rename(&mut self, fs: &FileSystem, rng: &mut Rng) -> Step {
         let Some((from, name, ino)) = self.any_name(rng) else { return ("rename", Ok(())) };
-        let other = self.any_name(rng).filter(|_| rng.bool());
+        let candidate = self.any_name(rng);
+        let other = if candidate.is_some() && rng.bool() { candidate } else { None };
         let (to, new) = match &other {
             Some((dir, name, _)) => (*dir, name.clone()),
             None => (*rng.choice(self.directories().iter()).expect("the root"), Self::new_name(rng)),

@@ -13,14 +13,14 @@ use crate::drbd_node::DrbdNode;
 /// The writer's name in the directory that a node shares with the host.
 const PROGRAM: &str = "checked-writer";
 
-/// The number of 4 KiB blocks (16 MiB) at the start of the DRBD device that the test's load generator writes
+/// The number of 4 KiB blocks (16 MiB) at the start of the DRBD device that the writer writes
 /// to. The limit keeps the resync after a crash smaller than a full sync.
 const BLOCKS: u32 = 4096;
 
 /// The size of the region that the workload writes to. Scenarios may use the rest of the device.
 pub const REGION_BYTES: usize = BLOCKS as usize * BLOCK_BYTES;
 
-/// The writes that a DRBD device has acknowledged to the test's load generator, over all its runs on either
+/// The writes that a DRBD device has acknowledged to the writer, over all its runs on either
 /// node. None of them may be lost.
 #[derive(Default)]
 pub struct Writes {
@@ -37,7 +37,7 @@ impl Writes {
         Self { minor, ..Self::default() }
     }
 
-    /// Starts the test's load generator on the DRBD Primary `side`, and waits for its first acknowledged
+    /// Starts the writer on the DRBD Primary `side`, and waits for its first acknowledged
     /// write.
     pub fn start(&mut self, side: &mut dyn DrbdNode) -> anyhow::Result<()> {
         let program = fixtures::writer::program();
@@ -72,7 +72,7 @@ impl Writes {
         self.take()
     }
 
-    /// Records the writes that were acknowledged to the test's load generator before its DRBD node crashed.
+    /// Records the writes that were acknowledged to the writer before its DRBD node crashed.
     pub fn record_crash(&mut self) -> anyhow::Result<()> {
         self.take()
     }
@@ -113,7 +113,7 @@ impl Writes {
     }
 
     /// Checks that `disk`, the content of a DRBD node's disk, holds every write that was acknowledged to the
-    /// test's load generator.
+    /// writer.
     pub fn check(&self, disk: &[u8]) -> anyhow::Result<()> {
         let faults = self.ledger.faults(disk);
         ensure!(

@@ -189,7 +189,7 @@ impl<'a, S: Subject> Drill<'a, S> {
         }
         let before = std::mem::take(&mut self.survey);
         let owed_before = self.promise.clone();
-        let discards = step.discards.as_ref().filter(|_| answer.has_succeeded);
+        let discards = if answer.has_succeeded { step.discards.as_ref() } else { None };
         if let Err(error) = persistently(|| self.check_disks(discards)) {
             self.describe_vanished_copies(&before)?;
             return Err(error);

@@ -18,7 +18,8 @@ const BLOCK_SIZE_OFFSET: u64 = SUPERBLOCK_OFFSET + 36;
 
 pub fn compare(original: &Fsck) -> anyhow::Result<()> {
     let directory = tempfile::tempdir_in("/dev/shm")?;
-    let (path, ours) = (directory.path().join("image"), Fsck::of_lockstep(&fixtures::program()));
+    let path = directory.path().join("image");
+    let ours = Fsck::of_lockstep(&fixtures::program());
     let image = Recipe { is_dirty: true, ..Recipe::PLAIN }.make()?;
     let clean = image.unmounted;
     let dirty = image.disk;

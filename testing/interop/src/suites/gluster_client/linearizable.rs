@@ -77,7 +77,8 @@ fn run(servers: Implementation, mounts: [&str; MOUNTS], fault: Option<&str>) -> 
     for (number, mount) in mounts.iter().enumerate() {
         pool.run_at_client(&format!("mkdir /mnt/{number} && {mount} /mnt/{number}"))?;
     }
-    let alone = KINDS.split(',').filter(|_| fault.is_none()).map(|kind| (kind, ALONE_MS));
+    let kinds_alone = if fault.is_none() { KINDS.split(',').collect() } else { Vec::new() };
+    let alone = kinds_alone.into_iter().map(|kind| (kind, ALONE_MS));
     let failure = |(kinds, ms)| round(&pool, kinds, ms, fault).err().map(|why| format!("{kinds}: {why:#}"));
     let failures: Vec<_> = alone.chain([(KINDS, TOGETHER_MS)]).filter_map(failure).collect();
     ensure!(failures.is_empty(), "{}\n{}", logs(&pool), failures.join("\n"));
