@@ -39,7 +39,8 @@ impl Background {
     pub fn start(workspace: &Workspace, tier: Tier) -> anyhow::Result<Self> {
         let mut running = Self(Vec::new());
         let mut clippy = process::cargo(workspace.root());
-        clippy.args(["clippy", "--quiet", "--locked", "--workspace", "--all-targets", "--target-dir"]);
+        clippy.args(["clippy", "--quiet", "--locked", "--workspace", "--all-targets"]);
+        clippy.args(["--features", "fuzz/libfuzzer", "--target-dir"]);
         // In the shared directory, the tests' cargo would wait for clippy's lock.
         clippy.arg(workspace.target_dir().join("clippy"));
         clippy.args(["--config", "build.incremental=false", "--", "-D", "warnings"]);
